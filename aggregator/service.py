@@ -5,10 +5,9 @@ import itertools
 import re
 import time
 import uuid
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractContextManager, aclosing, nullcontext
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import aclosing
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Final, cast
 
@@ -17,17 +16,12 @@ from aggregator.acceleration import Accelerator
 from aggregator.alerts.runner import AlertRunner
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.alerts.worker import NodeAccess, Services
-from aggregator.commands.dry_run import describe_statement
 from aggregator.commands.failing_views import FailingViews
-from aggregator.commands.in_session import run_in_session, stage_records
+from aggregator.commands.in_session import stage_records
 from aggregator.commands.late_binding import LateBinder
-from aggregator.commands.model import Answer, Command, Server
-from aggregator.commands.parts import Parts
-from aggregator.commands.registry import command_of
-from aggregator.commands.rules import check_privileges
-from aggregator.commands.saved_queries import Execute, execute_request
+from aggregator.commands.model import Answer, Server
 from aggregator.commands.slow_log import SlowLog
-from aggregator.commands.writes.quick_insert import PlainInsert, QuickInserts
+from aggregator.commands.writes.quick_insert import QuickInserts
 from aggregator.execution.model import AggregatorSettings, Run
 from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
@@ -36,23 +30,22 @@ from aggregator.execution.stalls import HIDDEN_WARNING, Stalls
 from aggregator.execution.unread_results import UnreadResults
 from aggregator.gather.shared_served import ServedJournal, SharedServed
 from aggregator.gone_files.settler import Settler
-from aggregator.parts.opaque_cuts import encrypt_cut, resolve_tokens
-from aggregator.protection.admission import Gate, Place
+from aggregator.parts.opaque_cuts import encrypt_cut
+from aggregator.protection.admission import Gate
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
-from aggregator.protection.running import Progress, Running, RunningQuery, Stage
+from aggregator.protection.running import Progress, Running, Stage
 from aggregator.proving import VerifyRouter
 from aggregator.quarantine import Quarantine
 from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
+from aggregator.statement_runner import StatementRunner
 from aggregator.subscriptions.service import Resources, Subscriptions
 from aggregator.transactions.catalog_client import TransactionalCatalog
-from aggregator.transactions.session import Session
 from aggregator.transactions.sessions import Sessions
 from aggregator.transactions.transaction import Services as TransactionServices
 from alder.auth.model import Right
 from alder.common_errors import invalid
 from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, to_bytes
-from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.engine.spill_files import size_bytes_of
@@ -61,8 +54,6 @@ from alder_common.interfaces.tiers import CatalogClient, LogClient, NodeDirector
 from alder_common.rpc.caller import CALLER, IDENTITY
 from alder_common.syntax.parsing import check_size
 from alder_common.tasks.supervisor import Supervisor
-from alder_common.tasks.watchdog import WATCHDOG, Owner
-from alder_common.telemetry.latency import LATENCIES, Timed
 
 __all__ = ["Aggregator", "AggregatorSettings", "NodeAccess"]
 LEAVES_SHARE: Final = 0.95
@@ -118,11 +109,11 @@ class Aggregator:
         self._unread = UnreadResults(self._settings.engine, spill)
         self._slow_log = SlowLog(self._queries, self._settings.slow_query_s)
         self._stalls = Stalls(log, directory, wall_clock_us)
-        self._gate = Gate(self._settings.admission, time.monotonic)
+        gate = Gate(self._settings.admission, time.monotonic)
         self._quotas = QueryQuotas()
         self._accelerator = Accelerator(self._queries, directory, follower)
         self.subscriptions = Subscriptions(
-            Resources(self._queries, follower, directory, self._gate, self._settings, wall_clock_us)
+            Resources(self._queries, follower, directory, gate, self._settings, wall_clock_us)
         )
         webhooks = Webhooks(self._settings.webhook_hosts)
         self._alerts = node and AlertRunner(
@@ -134,7 +125,7 @@ class Aggregator:
             self._queries, committed, guarded_log or log, catalog, self._settings
         )
         self._sessions = Sessions(services, own_catalog, spill)
-        self._server = Server(
+        server = Server(
             self._queries,
             follower,
             log,
@@ -149,11 +140,19 @@ class Aggregator:
             webhooks,
             self._sessions,
         )
-        self._quick_inserts = QuickInserts(self._server, wall_clock_us)
         self.prover = VerifyRouter(self._queries, directory)
-        self._late_binder = LateBinder(replace(self._server, catalog=own_catalog))
-        self._settler = node and Settler(replace(self._server, catalog=own_catalog))
-        self._failing_views = FailingViews(self._server, siblings)
+        self._late_binder = LateBinder(replace(server, catalog=own_catalog))
+        self._settler = node and Settler(replace(server, catalog=own_catalog))
+        self._failing_views = FailingViews(server, siblings)
+        self._statements = StatementRunner(
+            server,
+            gate,
+            self._quotas,
+            QuickInserts(server, wall_clock_us),
+            self._late_binder,
+            self._failing_views,
+            self._slow_log,
+        )
         self._loops = Supervisor()
 
     async def start(self) -> None:
@@ -208,9 +207,9 @@ class Aggregator:
             if request.session:
                 async with self._sessions.using(request.session) as session:
                     with session.running(), session.in_view():
-                        answer = await self._run_statement(run, query, limit_s, session)
+                        answer = await self._statements.run(run, query, limit_s, session)
             else:
-                answer = await self._run_statement(run, query, limit_s, None)
+                answer = await self._statements.run(run, query, limit_s, None)
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
             if run.lent_by and answer.reads:
@@ -234,54 +233,6 @@ class Aggregator:
                     yield query_pb2.ExecuteResponse(arrow=piece)
             query.check()
             yield query_pb2.ExecuteResponse(trailer=trailer)
-
-    async def _run_statement(
-        self, run: Run, query: RunningQuery, limit_s: float, session: Session | None
-    ) -> Answer:
-        """Computes the whole result of a statement, within its quotas and its time limit."""
-        request = run.request
-        check_size(run.sql)
-        run.now_us = _fixed_now_us(request)
-        if request.as_of or request.min_positions:
-            snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
-            if cut := resolve_tokens(request, snapshot, query.user, now_us):
-                run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
-        plain = self._quick_inserts.recognize(request)
-        command = self._checked(plain.command) if plain else self._command(request)
-        free = self._bypasses_admission(request.sql, command)
-
-        def work() -> Awaitable[Answer]:
-            if plain:
-                return self._run_plain(plain, run, limit_s)
-            place = None if free else self._gate.place(CALLER.get(), limit_s)
-            return self._run_admitted(place, run, command)
-
-        with (
-            self._quotas.enforced(limit_s, exempt=free and command is not None),
-            _owned(run, exempt=free),
-        ):
-            try:
-                async with asyncio.timeout(limit_s) as deadline:
-                    query.runs_until(deadline)
-                    if session is None:
-                        answer = await work()
-                    else:
-                        answer = await run_in_session(
-                            session, run, self._server, command, plain is not None, work
-                        )
-                    await self._late_binder.after_query(run)
-                query.runs_until(None)
-                if run.saved_query:
-                    self._failing_views.note_run(run, None)
-            except AlderError as error:
-                self._failing_views.note_run(run, error)
-                raise
-            except TimeoutError as error:
-                query.check()
-                raise _deadline_error() from error
-            finally:
-                self._slow_log.ended(run)
-        return answer
 
     def _opaque_cut(self, run: Run, answer: Answer, user: str) -> str:
         read_us = run.prepared.plan.now_us if run.prepared else None
@@ -319,28 +270,14 @@ class Aggregator:
         self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeStatementResponse:
         """Returns a statement's result columns and parameter types, without running it."""
-        async with self._sessions.describing(request.session):
-            return await self._describe_statement(request, timeout_s)
-
-    async def _describe_statement(
-        self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None
-    ) -> query_pb2.DescribeStatementResponse:
         check_size(request.sql)
         limit_s = time_limit_s(self._limit(timeout_s))
         asked = query_pb2.ExecuteRequest(
             sql=request.sql, parameters=request.parameters, time_zone=request.time_zone
         )
         run = Run(self._new_query_id(), asked, asked.sql, time.monotonic() + limit_s * LEAVES_SHARE)
-        command = self._command(asked)
-        exempt = command is not None and command.always_runs
-        with self._quotas.enforced(limit_s, exempt), _owned(run, exempt):
-            try:
-                async with asyncio.timeout(limit_s):
-                    with self._gate.place(CALLER.get(), limit_s) as place:
-                        describe = partial(describe_statement, run, command, self._server)
-                        return await place.run(describe)
-            except TimeoutError as error:
-                raise _deadline_error() from error
+        async with self._sessions.describing(request.session):
+            return await self._statements.describe(run, limit_s)
 
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
@@ -429,7 +366,7 @@ class Aggregator:
         """Adds documents to the transaction of a session."""
         async with self._sessions.using(request.session) as session:
             with session.running(), session.in_view(reads_rows=False):
-                await stage_records(session, self._server, request.records)
+                await stage_records(session, self._statements.server, request.records)
         return query_pb2.StageResponse()
 
     async def _quarantine(
@@ -449,102 +386,14 @@ class Aggregator:
             raise invalid("invalid query_id; use at most 64 letters, digits, '-' and '_'")
         return given if given and given not in self._running else self._new_query_id()
 
-    def _command(self, request: query_pb2.ExecuteRequest) -> Command | None:
-        """The request's command; None for a SELECT. Raises AlderError: SYNTAX, FORBIDDEN."""
-        if request.HasField("parts"):
-            return self._checked(Parts())
-        if request.HasField("saved_query"):
-            return execute_request(request)
-        command = None if self._queries.knows(request.sql) else command_of(request.sql)
-        return None if command is None else self._checked(command)
-
-    def _checked(self, command: Command) -> Command:
-        check_privileges(command, IDENTITY.get(), self._follower.snapshot)
-        return command
-
-    def _bypasses_admission(self, sql: str, command: Command | None) -> bool:
-        """True if the statement is so cheap that it bypasses admission control."""
-        return self._queries.is_cached(sql) if command is None else command.always_runs
-
     def _limit(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s_default if timeout_s is None else timeout_s
-
-    async def _run_plain(self, insert: PlainInsert, run: Run, limit_s: float) -> Answer:
-        """A plain INSERT needs an execution slot only on the general path."""
-        begun_s = time.monotonic()
-        if answer := await self._quick_inserts.run(run, insert):
-            LATENCIES.observe(Timed.QUERY_TOTAL, time.monotonic() - begun_s)
-            return answer
-        command = self._command(run.request)
-        place = self._gate.place(CALLER.get(), limit_s - (time.monotonic() - begun_s))
-        return await self._run_admitted(place, run, command)
-
-    async def _run_admitted(self, place: Place | None, run: Run, command: Command | None) -> Answer:
-        """Waits for an execution slot, then runs the statement.
-
-        The slot is freed before the result is sent to the client.
-        """
-        if place is None:
-            return await self._answer(run, command)
-        asked_s = time.monotonic()
-
-        async def attempt() -> Answer:
-            begun_s = time.monotonic()
-            try:
-                answer = await self._answer(run, command)
-            except asyncio.CancelledError:
-                run.reset_for_retry()
-                raise
-            _observe(run, asked_s, begun_s)
-            return answer
-
-        with place:
-            # Other commands may have side effects, so they must not be started on trial and then
-            # run again.
-            if not isinstance(command, Execute | None):
-                await place.turn()
-            return await place.run(attempt)
-
-    async def _answer(self, run: Run, command: Command | None) -> Answer:
-        if command is not None:
-            return await command.run(run, self._server)
-        return Answer.of_query(await self._queries.answer(run))
-
-
-def _owned(run: Run, exempt: bool) -> AbstractContextManager[None]:
-    """Names the query to the watchdog. Raises AlderError(QUARANTINED) if its user is held back."""
-    if exempt:
-        return nullcontext()
-    sql = run.sql or f"EXECUTE {run.request.saved_query.name}"
-    return WATCHDOG.owned_by(Owner(IDENTITY.get().user, sql, run.query_id))
-
-
-def _deadline_error() -> AlderError:
-    return AlderError(
-        Reason.DEADLINE,
-        "the deadline passed before the result was complete; try again with a longer timeout",
-    )
-
-
-def _observe(run: Run, asked_s: float, begun_s: float) -> None:
-    LATENCIES.observe(Timed.QUERY_TOTAL, time.monotonic() - asked_s)
-    LATENCIES.observe(Timed.QUERY_WAIT, begun_s - asked_s)
-    LATENCIES.observe(Timed.QUERY_PLAN, run.plan_us / 1e6)
-    LATENCIES.observe(Timed.QUERY_LEAVES, run.scatter_us / 1e6)
-    LATENCIES.observe(Timed.QUERY_FINISH, run.finish_us / 1e6)
 
 
 def _query_ids() -> Callable[[], str]:
     """Returns a generator of globally unique query ids: 64 random bits, then a counter."""
     begin, numbers = uuid.uuid4().hex[:16], itertools.count()
     return lambda: f"{begin}{next(numbers):016x}"
-
-
-def _fixed_now_us(request: query_pb2.ExecuteRequest) -> int | None:
-    # A view may hide rows by now(). Its readers have only opaque cuts, which fix the clock.
-    if request.now_us and not request.as_of:
-        raise invalid("now_us needs as_of; pass both as an earlier result has reported them")
-    return request.now_us or None
 
 
 def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:

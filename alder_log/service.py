@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from alder.common_errors import invalid
-from alder.conversion.log_records import request_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, log_pb2
 from alder.v1.storage_pb2 import LogObject, SavedLog
@@ -26,20 +25,15 @@ from alder_common.store.sizes import directory_bytes
 from alder_common.tasks.supervisor import keep_running
 from alder_common.telemetry import metrics
 from alder_common.telemetry.latency import LATENCIES, Timed
+from alder_log.append_queue import AppendQueue
+from alder_log.append_stream import run_append
 from alder_log.appending import (
-    ANY_PARTITION,
-    AppendCall,
     Inspector,
-    Payload,
-    Submission,
-    payloads,
-    table_of,
     token_of,
 )
 from alder_log.archive.reader import ArchiveReader
 from alder_log.budget import ByteBudget
 from alder_log.commits.announcements import Announcements
-from alder_log.commits.call import Announcer, CommitCall, LogParts
 from alder_log.commits.cuts import ReadTopic, round_cut
 from alder_log.commits.edits import UnappliedEdits, awaiting_edits
 from alder_log.commits.index import CommitList
@@ -48,11 +42,11 @@ from alder_log.disk import LogDisk
 from alder_log.erasing import Eraser
 from alder_log.history import Bounds
 from alder_log.newest_blocks import NewestBlocks
+from alder_log.parts import Announcer, LogParts
 from alder_log.place import Place, Storage
 from alder_log.producers import connector_key, producer_key
 from alder_log.reading import Reads
 from alder_log.registry import Topics
-from alder_log.repeats import Repeats
 from alder_log.runs import find_runs
 from alder_log.settings import LogSettings
 from alder_log.storage import LogDirectory, LogStorage
@@ -154,8 +148,7 @@ class EmbeddedLog:
             self._place.is_shared,
             self._directory and self._directory.parent,
             self._store_refusal,
-            self._queue,
-            self._committer.drain,
+            AppendQueue(self.topics, self.reads, self._writes, self._pending, self._committer),
             self._run_to_end,
         )
         self.topics.is_open = True
@@ -268,7 +261,7 @@ class EmbeddedLog:
         begun_s = time.monotonic()
         try:
             async with asyncio.timeout(timeout_s) as deadline:
-                response = await self._append(requests)
+                response = await run_append(self._parts, requests)
         except AlderError as error:
             metrics.APPEND_ERRORS.add(1, error.reason)
             raise
@@ -489,128 +482,6 @@ class EmbeddedLog:
 
         if until_us:
             await self.exclusively(self._disk.write, forget)
-
-    async def _append(
-        self, requests: AsyncIterator[log_pb2.AppendRequest]
-    ) -> log_pb2.AppendResponse:
-        call = AppendCall(self.settings.call_bytes_max)
-        topic: Topic | None = None
-        name = ""
-        try:
-            async for request in requests:
-                if request.HasField("commit"):
-                    if topic is None:
-                        return await CommitCall(self._parts).run(request, aiter(requests))
-                    raise invalid("the field commit must be in all messages of a call, or in none")
-                self.topics.check_open()
-                if topic is None:
-                    if (name := request.topic) in self.topics.paused:
-                        await self.topics.wait_until_resumed(name)
-                    topic = self.topics.get(name)
-                    self.topics.running_appends[call] = name
-                elif request.topic not in ("", name):
-                    raise invalid(
-                        f"an append call can write to only one topic, not to {name} and "
-                        f"{request.topic}; use a separate call for each topic"
-                    )
-                elif topic.spec.name != name:
-                    message = f"{name} was renamed during the append"
-                    raise AlderError(Reason.IDENTITY_CHANGED, message)
-                await self._submit(call, topic, request)
-            await call.budget.emptied()
-        finally:
-            self.topics.running_appends.pop(call, None)
-        call.check()
-        await call.inspect(None, 0)
-        return call.response()
-
-    def _check_open(self, topic: Topic, request: log_pb2.AppendRequest) -> None:
-        """Raises the error with which the topic refuses an append, if there is one."""
-        name = topic.spec.name
-        if refusal := self._refusal(name):
-            raise refusal.with_traceback(None)
-        if topic.awaits_edits:
-            raise awaiting_edits()
-        if self.topics.get(name) is not topic or (
-            request.topic_id and request.topic_id != str(topic.spec.topic_id)
-        ):
-            raise AlderError(Reason.IDENTITY_CHANGED, f"{name} was dropped and created again")
-
-    async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
-        self._check_open(topic, request)
-        if request.partition == ANY_PARTITION:
-            partition = topic.partition_for(request_bytes(request))
-        else:
-            partition = topic.partition(request.partition)
-        if (sequence := request.sequence) < 0:
-            raise invalid("the sequence number must not be negative")
-        batches = payloads(request, self.settings)
-        producer = await self._producer_of(topic.spec, request, batches)
-        state = request.connector_state if request.HasField("connector_state") else None
-        for payload in batches:
-            await call.budget.take(payload.size_bytes)
-            call.check()
-            entry = Submission(call, partition, payload, producer, sequence, state)
-            await self._queue(entry, request.producer if producer and state is None else "")
-            sequence += payload.records
-            # A connector has no sender to report to.
-            if self.inspector and state is None:
-                inspection = self.inspector(topic.spec.name, payload.content)
-                await call.inspect(inspection, payload.records)
-
-    async def _queue(self, entry: Submission, producer_name: str = "") -> None:
-        """Hands a payload to the committer, at a moment when no commit has locked its topic."""
-        topic, size_bytes = entry.partition.topic, entry.payload.size_bytes
-        while True:
-            await self._pending.take(size_bytes)
-            try:
-                if producer_name:
-                    await self._check_repeats(entry, producer_name)
-            except BaseException:
-                self._pending.give_back(size_bytes)
-                raise
-            if not topic.commit_lock.locked():
-                break
-            # A waiting payload must not use up the budget of other topics.
-            self._pending.give_back(size_bytes)
-            async with topic.commit_lock:
-                if topic.awaits_edits:
-                    raise awaiting_edits()
-                if refusal := self.topics.refusal(topic.spec.name):
-                    raise refusal.with_traceback(None)
-        self._committer.submit(entry)
-
-    async def _check_repeats(self, entry: Submission, name: str) -> None:
-        """Compares the records that the commit will skip, including those stored meanwhile."""
-        producers, key = self._writes.producers, entry.producer
-        while True:
-            while self._committer.overlaps(entry):
-                await self._committer.settled.wait()
-                if stall := self._committer.stall:
-                    raise stall.with_traceback(None)
-            stored = min(producers.get(key).next_sequence - entry.sequence, entry.payload.records)
-            if stored <= entry.repeated:
-                return
-            repeats = Repeats(self.reads, producers, entry.partition.topic.spec, name, key)
-            await repeats.check(entry.sequence, entry.payload.table.slice(0, stored))
-            entry.repeated = stored
-
-    async def _producer_of(
-        self, spec: TopicSpec, request: log_pb2.AppendRequest, batches: list[Payload]
-    ) -> bytes:
-        """Returns the key of the calling user's producer; empty for an anonymous append."""
-        if request.HasField("connector_state"):
-            return connector_key(spec.key, request.producer)
-        if not request.producer or not batches:
-            return b""
-        key = producer_key(spec.key, request.producer, IDENTITY.get().user)
-        ownerless, producers = producer_key(spec.key, request.producer), self._writes.producers
-        if key not in producers and ownerless in producers:
-            earlier = producers.get(ownerless)
-            repeats = Repeats(self.reads, producers, spec, request.producer, ownerless)
-            await repeats.check_ownerless(request.sequence, table_of(batches))
-            await self.exclusively(self._writes.adopt, key, earlier)
-        return key
 
     def _refusal(self, name: str) -> AlderError | None:
         return self.topics.refusal(name) or self._store_refusal()

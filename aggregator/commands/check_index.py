@@ -11,6 +11,7 @@ from typing import ClassVar, Final
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import reader_after
 from aggregator.execution.model import Run
+from aggregator.gather.index_check import check_index
 from alder.sql.tokens import Token
 from alder.v1 import leaf_pb2
 
@@ -40,7 +41,7 @@ class CheckIndex:
         found = await queries.on_replicas(
             self.name,
             queries.left_s(run),
-            lambda route, _: queries.scatter.check_index(route, seed, queries.left_s(run)),
+            lambda route, _: check_index(queries.scatter, route, seed, queries.left_s(run)),
         )
         rows = [
             (

@@ -12,7 +12,6 @@ from collections.abc import (
     Container,
     Hashable,
     Iterable,
-    Mapping,
     Sequence,
     Set,
 )
@@ -29,6 +28,7 @@ from aggregator.gather.answers import Answer, Gathered, gathered, leaf_answer
 from aggregator.gather.assumed_cut import AssumedCut
 from aggregator.gather.change_delivery import ATTEMPTS_MAX, ChangeDelivery, SentChanges
 from aggregator.gather.coverage import Coverage, leaf_of, share_of
+from aggregator.gather.hedge_rules import can_replace, check_freshness
 from aggregator.gather.hedging import Call, Hedger
 from aggregator.gather.last_seen import LastSeen
 from aggregator.gather.leaf_calls import HANGS_S, LeafCall, gather
@@ -64,11 +64,6 @@ _BRIEF_US: Final = 20_000
 _SHAPES_MAX: Final = 1_024
 _SHARD: Final = attrgetter("shard")
 _ROWS_SCANNED: Final = attrgetter("rows_scanned")
-_SEVERITY: Final = {
-    leaf_pb2.INDEX_VERDICT_UNFINISHED: 1,
-    leaf_pb2.INDEX_VERDICT_DIFFERENT: 2,
-    leaf_pb2.INDEX_VERDICT_DAMAGED: 3,
-}
 
 
 @dataclass(slots=True)
@@ -88,7 +83,7 @@ class Scatter:
     def __init__(
         self, directory: NodeDirectory, snapshot: Callable[[], Snapshot], hedging: HedgeSettings
     ) -> None:
-        self._directory = directory
+        self.directory = directory
         self.schemas = Schemas()
         self.spellings = SpellingsMemory()
         self.own_changes = ChangeDelivery(directory, snapshot)
@@ -283,7 +278,7 @@ class Scatter:
             own_changes=own,
         )
         async with LeafCall(self.circuits, collection, leaf, shards, runs=True):
-            return await self._directory.leaf(leaf_of(leaf)).positions(request, timeout_s=timeout_s)
+            return await self.directory.leaf(leaf_of(leaf)).positions(request, timeout_s=timeout_s)
 
     async def _with_own_changes[T](
         self,
@@ -325,7 +320,7 @@ class Scatter:
     async def _positions(
         self, leaf: str, request: leaf_pb2.PositionsRequest, timeout_s: float
     ) -> _Report:
-        client = self._directory.leaf(leaf_of(leaf))
+        client = self.directory.leaf(leaf_of(leaf))
         cache, shards = self.schemas.of_leaf(request.collection_id, leaf), tuple(request.shards)
         known = cache.get(shards)
         while True:
@@ -340,7 +335,7 @@ class Scatter:
         """True if all leaves of a collection are in this process and pass tables by reference."""
         leaves = (leaf for shard in collection.shards for leaf in shard.leaves)
         try:
-            return all(self._directory.leaf(leaf_of(leaf)).shares_memory for leaf in leaves)
+            return all(self.directory.leaf(leaf_of(leaf)).shares_memory for leaf in leaves)
         except AlderError:
             return False
 
@@ -353,7 +348,7 @@ class Scatter:
         found: list[Hashable | None] = [spellings.version, len(spellings.paths)]
         try:
             for name, shards in by_leaf.items():
-                leaf = self._directory.leaf(name)
+                leaf = self.directory.leaf(name)
                 found.append(leaf.stamp(key, shards) if leaf.shares_memory else None)
         except AlderError:
             return None
@@ -411,7 +406,7 @@ class Scatter:
                 async with LeafCall(
                     self.circuits, route.collection, leaf, shards, True, note, probe
                 ):
-                    client = self._directory.leaf(leaf_of(leaf))
+                    client = self.directory.leaf(leaf_of(leaf))
                     return await client.answer(own, take, timeout_s, unfinished)
 
             if reads_own_changes(own):
@@ -426,7 +421,7 @@ class Scatter:
             if revision := answer.trailer.commits_revision:
                 self.last_seen[request.collection_id].note_commits(revision)
             if hedge and request.latest and not request.fragment.HasField("estimate"):
-                _check_freshness(answer.trailer.shards, route.reported)
+                check_freshness(answer.trailer.shards, route.reported)
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
             budget.progress.rows_gathered += figures.rows
             return answer, replace(figures, overtaken_by=leaf_of(leaf)) if hedge else figures
@@ -447,7 +442,7 @@ class Scatter:
                 is_healthy = partial(self.router.is_healthy, route.collection.collection_id)
                 if assumed and assumed.is_open and not is_healthy(dict.fromkeys(others, shards)):
                     return False
-                return _can_replace(request, len(routed) == 1, joined, leaf, others)
+                return can_replace(request, len(routed) == 1, joined, leaf, others)
 
             call = Call(partial(send, leaf), kind, fits=fits, delay_s_max=timeout_s * LATE_SHARE)
             answers = await self._hedger.ask(route, leaf, shards, call)
@@ -485,43 +480,6 @@ class Scatter:
         else:
             self.brief_shapes.remove(shape)
 
-    async def check_index(
-        self, route: Route, seed: int, timeout_s: float
-    ) -> list[leaf_pb2.IndexCheck]:
-        """Sends the leaves a request to check their indexes against scans.
-
-        Returns the results by shard and access path.
-
-        Each replica has its own indexes, so all available replicas are checked and the worst result
-        is returned.
-        """
-        collection = route.collection
-
-        async def ask(leaf: str, shards: list[int]) -> leaf_pb2.CheckIndexResponse:
-            request = leaf_pb2.CheckIndexRequest(
-                collection=collection.name,
-                collection_id=collection.collection_id,
-                shards=shards,
-                seed=seed,
-            )
-            async with LeafCall(self.circuits, collection, leaf, shards, runs=True):
-                client = self._directory.leaf(leaf_of(leaf))
-                answer = await client.check_index(request, timeout_s=timeout_s)
-            for check in answer.checks:
-                if check.detail and collection.replicas > 1:
-                    check.detail = f"on {leaf_of(leaf)}: {check.detail}"
-            return answer
-
-        await self.surveyor.finished(collection.collection_id)
-        by_leaf = self.router.with_spares(route)
-        answers = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
-        checks = [check for answer in answers for check in answer.checks]
-        decisions.check_answers(
-            [entry.shard for entry in collection.shards], {check.shard for check in checks}
-        )
-        checks.sort(key=lambda one: (one.shard, one.path, _SEVERITY.get(one.verdict, 0)))
-        return list({(one.shard, one.path): one for one in checks}.values())
-
 
 def _merge_spellings(
     paths: Sequence[str], by_leaf: Iterable[Sequence[leaf_pb2.Spellings]]
@@ -543,37 +501,3 @@ def _positions_in(
             message, vector = one.positions, PositionVector.from_proto(one.positions)
         found[one.shard] = vector
     return found
-
-
-def _check_freshness(
-    scans: Sequence[leaf_pb2.ShardScan], reported: Mapping[int, PositionVector]
-) -> None:
-    """Raises AlderError if the response to a hedged request may be too old for the query.
-
-    The response must have reached the positions that the original replica reported, because only
-    those positions are known to be fresh enough.
-    """
-    if not all(
-        PositionVector.from_proto(one.positions).reaches(reported[one.shard]) for one in scans
-    ):
-        raise unavailable(
-            "the replica that received the hedged request is behind the original replica"
-        )
-
-
-def _can_replace(
-    request: leaf_pb2.FragmentRequest,
-    sole: bool,
-    joined: Route | None,
-    leaf: str,
-    others: list[str],
-) -> bool:
-    """True if the combined responses of ``others`` are equivalent to the response of ``leaf``."""
-    if request.joined.latest:
-        return False  # The other replicas may be staler than the query allows.
-    if joined is not None:
-        shards = joined.collection.shards_by_leaf()[leaf]
-        return len(others) == 1 and all(others[0] in joined.spares(one, leaf) for one in shards)
-    # A leaf that has all shards returns final groups, and the top-N search keeps its bounds per
-    # leaf. In both cases only a single leaf can replace the original leaf.
-    return len(others) == 1 or not (sole or request.fragment.aggregation.HasField("top"))

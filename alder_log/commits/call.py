@@ -3,82 +3,39 @@
 import asyncio
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from alder.auth.model import Right
 from alder.common_errors import invalid, over_limit, unavailable, unsupported
 from alder.conversion.log_records import request_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
-from alder_common.interfaces.catalog_editor import CatalogEditor, CheckedEdits
+from alder_common.interfaces.catalog_editor import CheckedEdits
 from alder_common.rpc.caller import IDENTITY
 from alder_log.appending import (
     ANY_PARTITION,
     AppendCall,
-    Inspector,
     Payload,
     Submission,
     payloads,
     token_of,
 )
 from alder_log.commits.conditions import Conditions, has_conditions, log_ends
-from alder_log.commits.edits import UnappliedEdits, awaiting_edits, intent_entry
+from alder_log.commits.edits import awaiting_edits, intent_entry
 from alder_log.commits.keys import INTENT
 from alder_log.commits.staging import StagedRecords, may_delete_own_rows
-from alder_log.commits.writer import CommitWriter, Exclusively, topic_gone, unstored
-from alder_log.disk import LogDisk
+from alder_log.commits.writer import CommitWriter, topic_gone, unstored
+from alder_log.parts import LogParts
 from alder_log.place import Refusal
-from alder_log.reading import Reads
-from alder_log.registry import Topics
-from alder_log.settings import LogSettings
 from alder_log.topics import Partition, Topic
-from alder_log.writing import Writes
 
 logger = logging.getLogger(__name__)
 _UNCHECKED_RECORDS: Final = 1_000
 _ROUNDS_MAX: Final = 20
 """Later records are checked until few are left, or this often, before the topics are locked."""
-Announcer = Callable[[Sequence[Topic], bool], Awaitable[None]]
-"""Returns once all readers of these topics know that they must not divide commits.
-
-The second argument is true if the commit has edits, which may give the topics new readers.
-"""
-
-
-class Hooks(Protocol):
-    """What the controller adds to the log."""
-
-    editor: CatalogEditor | None
-    inspector: Inspector | None
-    announcer: Announcer | None
-
-
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
-class LogParts:
-    """What a commit needs of its log."""
-
-    hooks: Hooks
-    settings: LogSettings
-    topics: Topics
-    reads: Reads
-    writes: Writes
-    disk: LogDisk
-    edits: UnappliedEdits
-    exclusively: Exclusively
-    is_in_kafka: bool
-    staging_directory: Path | None
-    store_refusal: Callable[[], AlderError | None]
-    """The error with which the store refuses all records, if it does."""
-    submit: Callable[[Submission], Awaitable[None]]
-    """Queues a payload for a group commit."""
-    drain: Callable[[Sequence[Topic]], Awaitable[None]]
-    """Waits until no group commit has a payload for these topics."""
-    run_to_end: Callable[[Awaitable[None]], Awaitable[None]]
-    """Awaits work that goes on if the caller is cancelled."""
 
 
 @dataclass(eq=False, repr=False)
@@ -141,7 +98,7 @@ class CommitCall:
             if is_divisible:
                 await self._announce([topic], has_edits=False)
             await call.budget.take(payload.size_bytes)
-            await self.log.submit(
+            await self.log.queue.submit(
                 Submission(call, partition, payload, check=check, is_commit=is_divisible)
             )
             self.may_be_stored = True
@@ -361,7 +318,7 @@ class CommitCall:
         topics = sorted((part.topic for part in self._parts.values()), key=lambda t: t.spec.key)
         for topic in topics:
             await held.enter_async_context(topic.commit_lock)
-        await self.log.drain(topics)
+        await self.log.queue.committer.drain(topics)
 
     async def _write(self, intent: dict[bytes, bytes | None] | None) -> None:
         """Checks the conditions, and makes the commit durable."""

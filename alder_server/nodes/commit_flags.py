@@ -58,7 +58,7 @@ class CommitFlags:
         await self._loops.close()
 
     async def announce(self, topics: Sequence[Topic], has_edits: bool) -> None:
-        """Implements :data:`alder_log.commits.call.Announcer`. Raises AlderError."""
+        """Implements :data:`alder_log.parts.Announcer`. Raises AlderError."""
         snapshot, new = self.controller.snapshot, []
         for topic in topics:
             readers = _readers_of(snapshot, topic)

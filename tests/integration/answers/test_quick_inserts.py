@@ -209,7 +209,7 @@ async def observed(data, settings=SETTINGS):
     async with running(data, settings=settings) as server:
         seen, append = Observed(server), server.parts.log.append
         queries = server.aggregator._queries
-        server.aggregator._quick_inserts._wall_clock_us = lambda: NOW_US
+        server.aggregator._statements.quick_inserts._wall_clock_us = lambda: NOW_US
         queries._plans._wall_clock_us = lambda: NOW_US
 
         async def noting(requests, timeout_s=None):
@@ -235,7 +235,7 @@ async def observed(data, settings=SETTINGS):
             patch.object(appending, "count_current_rows", all_current),
             counted(insert, "source_rows"),
             counted(queries._planning, "run"),
-            counted(server.aggregator._gate, "place"),
+            counted(server.aggregator._statements.gate, "place"),
             counted(server.parts.tailer, "check_records"),
         ):
             yield seen
