@@ -77,7 +77,8 @@ class Reads:
         if request.generation:
             generation, end = partition.history.generation_at(offset, end)
         records = await self._records(partition, request, end)
-        return Read(offset, records, partition.bounds.end, waited_us, max(generation, 0))
+        end, revision = partition.bounds.end, partition.topic.commits_revision
+        return Read(offset, records, end, waited_us, max(generation, 0), revision)
 
     def end_waits(self) -> None:
         """Makes reads return without waiting, so that a stopping server need not wait for them."""

@@ -134,6 +134,8 @@ class Topic:
         """A commit is stored, but the catalog may lack its changes."""
         self.edited_at = 0, 0
         """The end time and the catalog's revision of the last commit that had records and edits."""
+        self.commits_revision = 0
+        """An earlier revision of the catalog may lack ``has_commits`` for this topic."""
         self.open_commits = 0
         """The number of running commits of which readers have to know."""
         self.last_commit_s = time.monotonic()

@@ -97,13 +97,14 @@ class WholeCuts:
 
         The flag may have been set after the query looked its collections up. An aggregator that
         is cut off from the controller gets no announcement, and learns of the flag from the leaves.
+        One report counts for all collections, because the leaves of the others may be cut off too.
         """
-        announced, snapshot = self.marks.revision.get(), self._follower.snapshot
+        by_id = {collection.collection_id: collection for collection in collections}
+        reported = (self._last_seen[key].commits_revision for key in by_id)
+        needed, snapshot = max([self.marks.revision.get(), *reported]), self._follower.snapshot
         flagged = {}
-        for collection in collections:
-            key = collection.collection_id
+        for key, collection in by_id.items():
             now = snapshot.collection_of_id(key, collection.name) or collection
-            needed = max(announced, self._last_seen[key].commits_revision)
             if collection.has_commits or now.has_commits or snapshot.revision < needed:
                 flagged[key] = collection
         return flagged

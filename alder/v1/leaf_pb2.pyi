@@ -85,7 +85,7 @@ class ShardRows(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., from_offset: _Optional[int] = ..., to_offset: _Optional[int] = ..., rows: _Optional[bytes] = ..., quarantine: _Optional[bytes] = ..., empty_offsets: _Optional[int] = ...) -> None: ...
 
 class ApplyRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "source", "partition", "source_identity", "shards", "overflow", "leader_epoch", "assignment", "fields")
+    __slots__ = ("collection", "collection_id", "epoch", "source", "partition", "source_identity", "shards", "overflow", "leader_epoch", "assignment", "fields", "commits_revision")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +97,7 @@ class ApplyRequest(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_REVISION_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     epoch: int
@@ -108,7 +109,8 @@ class ApplyRequest(_message.Message):
     leader_epoch: int
     assignment: int
     fields: _containers.RepeatedCompositeFieldContainer[_common_pb2.SchemaField]
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., source_identity: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[ShardRows, _Mapping]]] = ..., overflow: _Optional[bool] = ..., leader_epoch: _Optional[int] = ..., assignment: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[_common_pb2.SchemaField, _Mapping]]] = ...) -> None: ...
+    commits_revision: int
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., source_identity: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[ShardRows, _Mapping]]] = ..., overflow: _Optional[bool] = ..., leader_epoch: _Optional[int] = ..., assignment: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[_common_pb2.SchemaField, _Mapping]]] = ..., commits_revision: _Optional[int] = ...) -> None: ...
 
 class ShardApplied(_message.Message):
     __slots__ = ("shard", "status", "next_offset")

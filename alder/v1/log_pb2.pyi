@@ -196,18 +196,20 @@ class ReadRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., size_bytes_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., topic_id: _Optional[str] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
-    __slots__ = ("offset", "records", "end_offset", "waited_us", "generation")
+    __slots__ = ("offset", "records", "end_offset", "waited_us", "generation", "commits_revision")
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     WAITED_US_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_REVISION_FIELD_NUMBER: _ClassVar[int]
     offset: int
     records: bytes
     end_offset: int
     waited_us: int
     generation: int
-    def __init__(self, offset: _Optional[int] = ..., records: _Optional[bytes] = ..., end_offset: _Optional[int] = ..., waited_us: _Optional[int] = ..., generation: _Optional[int] = ...) -> None: ...
+    commits_revision: int
+    def __init__(self, offset: _Optional[int] = ..., records: _Optional[bytes] = ..., end_offset: _Optional[int] = ..., waited_us: _Optional[int] = ..., generation: _Optional[int] = ..., commits_revision: _Optional[int] = ...) -> None: ...
 
 class OffsetsRequest(_message.Message):
     __slots__ = ("topic", "at_timestamp_us", "hold_ms", "waits_for_commit", "topic_id")

@@ -23,6 +23,7 @@ class Read:
     end_offset: int
     waited_us: int = 0
     generation: int = 0
+    commits_revision: int = 0
 
     def SerializeToString(self) -> bytes:
         """Serializes the read as a ``ReadResponse``, with the records as the first field."""
@@ -31,6 +32,7 @@ class Read:
             end_offset=self.end_offset,
             waited_us=self.waited_us,
             generation=self.generation,
+            commits_revision=self.commits_revision,
         )
         head = before(log_pb2.ReadResponse.RECORDS_FIELD_NUMBER, len(self.records))
         return b"".join((head, self.records, rest.SerializeToString()))
@@ -45,4 +47,11 @@ def parsed_read(message: bytes) -> ReadFields:
     parts = first_field(log_pb2.ReadResponse.RECORDS_FIELD_NUMBER, memoryview(message))
     if parts is None or (rest := log_pb2.ReadResponse.FromString(bytes(parts[1]))).records:
         return log_pb2.ReadResponse.FromString(message)
-    return Read(rest.offset, parts[0], rest.end_offset, rest.waited_us, rest.generation)
+    return Read(
+        rest.offset,
+        parts[0],
+        rest.end_offset,
+        rest.waited_us,
+        rest.generation,
+        rest.commits_revision,
+    )

@@ -56,6 +56,7 @@ class Push:
     leader_epoch: int = -1
     assignment: int = 0
     fields: tuple[common_pb2.SchemaField, ...] = ()
+    commits_revision: int = 0
 
 
 PushFields = Push | leaf_pb2.ApplyRequest
@@ -80,6 +81,7 @@ def serialized(push: PushFields) -> bytes:
         leader_epoch=push.leader_epoch,
         assignment=push.assignment,
         fields=push.fields,
+        commits_revision=push.commits_revision,
     )
     pieces: list[bytes | memoryview] = [head.SerializeToString()]
     for part in push.shards:

@@ -3,7 +3,8 @@
 Queries look for commits only in collections with ``has_commits``. So an aggregator must know of
 that flag before the first commit's rows reach a leaf. Each aggregator node keeps one call waiting
 here, and confirms a response with its next call. A node whose lease has ended is not waited for:
-the leaves tell it of the flag in their responses.
+the leaves tell it of the flag in their responses. They know of it, because reads and pushes name
+the revision (``commits_revision``), and a leaf takes no rows before it has that catalog.
 """
 
 import asyncio

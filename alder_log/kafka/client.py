@@ -161,7 +161,8 @@ class KafkaLogClient:
         """Reads records directly from Kafka.
 
         Returns None if the last record that the reader received is not in the log. The log may then
-        have been rolled back, so it is not safe to return any records (invariant I12).
+        have been rolled back, so it is not safe to return any records (invariant I12). Also returns
+        None for a commit of which this node's catalog does not know (I17).
         """
         offset = request.offset
         with self._cursors.at(partition, offset) as cursor:
@@ -171,8 +172,16 @@ class KafkaLogClient:
                 return Read(offset, b"", cursor.fetched_end)
             size_bytes_max = min(request.size_bytes_max, READ_BYTES_MAX)
             records = cursor.records(sys.maxsize, size_bytes_max)
+            revision = self._revision_with_flag(partition) if cursor.has_commits else 0
+            if revision is None:
+                return None
             generation = cursor.generation_at(offset) if request.generation else 0
-            return Read(offset, records, cursor.end_offset(), generation=generation or 0)
+            return Read(offset, records, cursor.end_offset(), 0, generation or 0, revision)
+
+    def _revision_with_flag(self, partition: KafkaPartition) -> int | None:
+        snapshot = self._snapshot()
+        collection = snapshot.collection_of_topic(str(partition.topic.topic_id))
+        return snapshot.revision if collection and collection.has_commits else None
 
     def _bounds(self, partitions: list[KafkaPartition]) -> tuple[log_pb2.OffsetsResponse, int]:
         """Returns the partitions' begin and end offsets, and the newest timestamp plus 1 µs."""

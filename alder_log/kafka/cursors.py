@@ -62,6 +62,11 @@ class Cursor:
         """The offset after the last fetched record."""
         return self._kept[-1].block.end_offset if self._kept else 0
 
+    @property
+    def has_commits(self) -> bool:
+        """True if a fetched block from the cursor's offset on has records of a commit."""
+        return any(one.block.commits for one in self._kept if one.block.end_offset > self.offset)
+
     def close(self) -> None:
         """Closes the connections."""
         self._consumer.close()

@@ -50,7 +50,10 @@ class CommitFlags:
 
     async def start(self) -> None:
         """Becomes the log's announcer, and starts clearing flags in the background."""
-        self.log.announcer = self.announce
+        self.log.announcer, snapshot = self.announce, self.controller.snapshot
+        for topic in self.log.topics.by_name.values():
+            if any(reader.has_commits for reader in _readers_of(snapshot, topic)):
+                topic.commits_revision = snapshot.revision
         self._loops.supervise("clearing the flags of commits", self._clear_forever)
 
     async def close(self) -> None:
@@ -79,6 +82,8 @@ class CommitFlags:
             ]
 
         revision = (await self.controller.change(set_flags)).snapshot.revision
+        for topic in new:
+            topic.commits_revision = revision
         self.tell_processes(revision)
         await self.follower.wait_until(lambda known: known.revision >= revision, _CALL_S_MAX)
         await self.log.announcements.announce(revision, self._live_aggregators)

@@ -8,6 +8,7 @@ are wrapped, so that the tailer can't read past the positions at which the shard
 import asyncio
 import os
 import shutil
+import sys
 import tempfile
 import time
 from bisect import bisect_right
@@ -298,7 +299,8 @@ class _UnchangingCatalog:
 
 def _snapshot(collection: Collection) -> Snapshot:
     tailer = Node(KEEPING_LEAF, catalog_pb2.NODE_ROLE_TAILER, "")
-    return Snapshot(1, {collection.name: collection}, {KEEPING_LEAF: tailer})
+    # No change will follow, so no push may wait for a later revision.
+    return Snapshot(sys.maxsize, {collection.name: collection}, {KEEPING_LEAF: tailer})
 
 
 def _placed(collection: Collection, coverage: Coverage) -> Collection:

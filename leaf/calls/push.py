@@ -49,8 +49,8 @@ class PushCalls:
     async def apply(self, request: PushFields) -> leaf_pb2.ApplyResponse:
         """Applies a push to its shards, and returns the outcome for each shard.
 
-        Raises AlderError(UNAVAILABLE) if the disk or the live tails are full, and the errors of
-        :meth:`Shard.apply`.
+        Raises AlderError(UNAVAILABLE) if the disk or the live tails are full or the catalog is too
+        old, and the errors of :meth:`Shard.apply`.
         """
         keys = [(request.collection_id, part.shard) for part in request.shards]
         self.readiness.check_open()
@@ -59,6 +59,7 @@ class PushCalls:
             lambda: self.readiness.knows_epoch(request) and not any(map(self._is_opening, keys)),
             self.settings.follow_wait_s,
         )
+        await self.readiness.wait_for_commit_flag(request)
         with LATENCIES.timing(Timed.PUSH_WAIT):
             await self._wait_for_tail_space(keys)
         with LATENCIES.timing(Timed.PUSH_APPLY):

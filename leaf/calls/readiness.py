@@ -84,6 +84,17 @@ class Readiness:
         collection = self.collection(request.collection_id)
         return collection is not None and collection.epoch >= request.epoch
 
+    async def wait_for_commit_flag(self, request: PushFields) -> None:
+        """Waits until queries could be told of a push's commits. Raises AlderError(UNAVAILABLE)."""
+        if not await self.wait_for(
+            lambda: self._follower.snapshot.revision >= request.commits_revision,
+            self._settings.follow_wait_s,
+        ):
+            raise unavailable(
+                f"{self._node_id} lacks a change of the catalog that a commit to "
+                f"{request.collection} needs; check that it reaches the controller"
+            )
+
     def have_reached(self, keys: Sequence[ShardKey], wanted: PositionVector) -> bool:
         """True if the shards have reached the given positions. Ignores shards that are not open."""
         shards = [self._shards.get(key) for key in keys]

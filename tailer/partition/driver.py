@@ -360,6 +360,7 @@ class Lane:
                 leader_epoch=prepared.leader_epoch,
                 assignment=self._feed.fence.assignment,
                 fields=prepared.fields,
+                commits_revision=prepared.commits_revision,
             )
 
         return make

@@ -66,6 +66,7 @@ class PreparedRange:
     """True if the source no longer has the records of this range."""
     empty_shards: frozenset[int] = frozenset()
     """The shards of which the range changes nothing but the position."""
+    commits_revision: int = 0
 
     @property
     def size_bytes(self) -> int:
@@ -109,6 +110,7 @@ def prepare(rows: Rows, shards: Sequence[Shard | Replica]) -> PreparedRange:
         _ends_of(rows.table.column("_log_time")),
         tuple(first_seen_fields(rows.first_seen)),
         empty_shards=frozenset(() if rows.first_seen else empty_shards),
+        commits_revision=rows.commits_revision,
     )
 
 

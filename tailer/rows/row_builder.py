@@ -128,6 +128,7 @@ class Rows:
     source_end: int
     leader_epoch: int
     first_seen: Mapping[str, FirstSeen]
+    commits_revision: int
 
 
 class Builder(Protocol):
@@ -187,6 +188,7 @@ class RowBuilder:
             raw.source_end,
             raw.leader_epoch,
             self._first_seen(raw, decoded, table),
+            raw.commits_revision,
         )
         return _cut(whole, self._pieces(table))
 

@@ -54,7 +54,7 @@ class RawBatch:
     or the source has none. ``waited_s`` is how long the read waited for records. During that wait,
     the partition's end offset was ``begin``. ``is_loss`` is true if the log or topic once had
     records in this range and no longer has them. ``ranks`` has the first offset and the rank of
-    each file that the records come from.
+    each file that the records come from. ``commits_revision`` is that of the log's response.
     """
 
     begin: int
@@ -72,6 +72,7 @@ class RawBatch:
     waited_s: float = 0.0
     is_loss: bool = False
     ranks: tuple[tuple[int, int], ...] = ()
+    commits_revision: int = 0
 
     def where(self, mask: NDArray[np.bool_]) -> RawBatch:
         """Keeps the records where the mask is true. The range and ``quarantined`` are unchanged."""

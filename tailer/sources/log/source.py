@@ -93,6 +93,7 @@ class LogSource:
             response.end_offset,
             response.waited_us,
             response.generation,
+            response.commits_revision,
         )
         if not read.records:
             return empty_batch(offset, read.end_offset)
@@ -153,6 +154,7 @@ def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
         source_end=response.end_offset,
         leader_epoch=response.generation or -1,
         waited_s=response.waited_us / 1e6,
+        commits_revision=response.commits_revision,
     )
 
 

@@ -6,6 +6,7 @@ The test runs this file as a script in an isolated network.
 import os
 import subprocess
 import sys
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -18,6 +19,7 @@ import alder
 
 TAILERS = "tailer-0", "tailer-1"
 PARTITIONS = 4
+TOTAL = "SELECT (SELECT count(*) FROM a) + (SELECT count(*) FROM b)"
 
 
 def test_a_tailer_that_reaches_no_leaf_gives_up_its_partitions(tmp_path):
@@ -26,6 +28,10 @@ def test_a_tailer_that_reaches_no_leaf_gives_up_its_partitions(tmp_path):
 
 def test_an_aggregator_that_reaches_no_controller_divides_no_commit(tmp_path):
     run_isolated(cut_off_aggregator, tmp_path)
+
+
+def test_a_leaf_that_reaches_no_controller_takes_no_part_of_a_commit(tmp_path):
+    run_isolated(cut_off_leaf_and_aggregator, tmp_path)
 
 
 def run_isolated(scenario, root):
@@ -97,12 +103,13 @@ def cut_off_tailer(root: Path) -> None:
     eventually(lambda: read() == (4, ()), "rows from both tailers")
 
 
-def cut_off_aggregator(root: Path) -> None:
+@contextmanager
+def commit_unknown_to(root: Path, *hosts: str):
+    """Commits to a and b while the hosts are cut off from the controller. b indexes nothing."""
     network = Network(["controller", "leaf", *TAILERS, "far"])
     address = f"{network.addresses['far']}:7700"
     deployment = start(root, network, ("aggregator", "far", "far", address))
     near, far = deployment.connect(), alder.connect(address)
-    total = "SELECT (SELECT count(*) FROM a) + (SELECT count(*) FROM b)"
     for name in "ab":
         near.create_collection(name)
         position = near.append(name, [{"n": 1}])
@@ -110,20 +117,41 @@ def cut_off_aggregator(root: Path) -> None:
             partial(far.execute, f"SELECT n FROM {name}", min_positions=position), name, alder.Error
         )
     assert deployment.alder("source", "b", "pause").returncode == 0
-    assert far.execute(total).fetchall() == [(2,)]
+    assert far.execute(TOTAL).fetchall() == [(2,)]
 
-    with network.cut_between("far", "controller"):
+    with ExitStack() as cuts:
+        for host in hosts:
+            cuts.enter_context(network.cut_between(host, "controller"))
+            cuts.enter_context(network.cut_between("controller", host))
+            # Tailers push to a leaf until its lease ends, so the commit must not wait for "far".
+            eventually(partial(is_down, root, "far"), "the end of the lease")
         with near.transaction():
             for name in "ab":
                 near.append(name, [{"n": 2}, {"n": 3}])
+        yield deployment, far
+    assert deployment.alder("source", "b", "resume").returncode == 0
+    eventually(lambda: far.execute(TOTAL).fetchall() == [(6,)], "the whole commit", alder.Error)
+
+
+def is_down(root: Path, name: str) -> bool:
+    return f"node {name} is down" in (root / "controller.log").read_text()
+
+
+def cut_off_aggregator(root: Path) -> None:
+    with commit_unknown_to(root, "far") as (deployment, far):
+        near = deployment.connect()
         eventually(lambda: near.execute("SELECT count(*) FROM a").fetchall() == [(3,)], "one part")
         with pytest.raises(alder.Error, match="only the log knows"):
-            far.execute(total, timeout_s=3)
+            far.execute(TOTAL, timeout_s=3)
         cursor = far.execute("SELECT count(*) FROM a")
         assert cursor.fetchall() == [(1,)]
         assert "the log can't be reached" in "".join(cursor.trailer.warnings)
-    assert deployment.alder("source", "b", "resume").returncode == 0
-    eventually(lambda: far.execute(total).fetchall() == [(6,)], "the whole commit", alder.Error)
+
+
+def cut_off_leaf_and_aggregator(root: Path) -> None:
+    with commit_unknown_to(root, "far", "leaf") as (_, far):
+        eventually(partial(is_down, root, "leaf"), "the end of the pushes")
+        assert far.execute(TOTAL).fetchall() == [(2,)]
 
 
 if __name__ == "__main__":

@@ -18,6 +18,22 @@ def commit(log, *messages):
     return log.append(stream(*messages))
 
 
+def test_a_reader_names_a_catalog_that_knows_of_the_commit(kafka: KafkaCluster) -> None:
+    logs = Logs(kafka)
+
+    async def scenario() -> None:
+        log = await logs.writer()
+        await create(log, 1)
+        await commit(log, message("a", "b"))
+        log.topics.get("t").commits_revision = 7
+        request = log_pb2.ReadRequest(topic="t", size_bytes_max=300, wait_ms=100)
+        assert (await logs.reader(log, has_commits=True).read(request)).commits_revision == 1
+        assert (await logs.reader(log, log).read(request)).commits_revision == 7
+        await refused(logs.reader(log).read(request), Reason.UNAVAILABLE)
+
+    logs.run(scenario)
+
+
 def test_the_next_controller_knows_the_commits(kafka: KafkaCluster, monkeypatch) -> None:
     logs, large = Logs(kafka), "x" * (3 << 20)
 

@@ -55,10 +55,12 @@ class Logs:
         self.stack.push_async_callback(log.close)
         return log
 
-    def reader(self, log: EmbeddedLog, controller: EmbeddedLog | None = None) -> KafkaLogClient:
+    def reader(
+        self, log: EmbeddedLog, controller: EmbeddedLog | None = None, **fields
+    ) -> KafkaLogClient:
         spec = log.topics.get("t").spec
         own_log = sources([], str(spec.topic_id), spec.partitions)
-        made = Collection("t", 1, sources=own_log, first_name=spec.first_name)
+        made = Collection("t", 1, sources=own_log, first_name=spec.first_name, **fields)
         snapshot = Snapshot(1, {"t": made})
         client = KafkaLogClient(self.url, controller or Away(), lambda: snapshot)
         self.stack.push_async_callback(client.close)

@@ -53,6 +53,8 @@ def test_the_flag_lasts_until_all_replicas_have_the_last_commit(tmp_path, monkey
         await commit(log, "4", "5")
         assert has_flag()
         assert controller.snapshot.revision == revision
+        read = log_pb2.ReadRequest(topic="t", size_bytes_max=1)
+        assert (await log.read(read)).commits_revision == revision
         leaf.synced = 5
         await flags.clear_quiet()
         assert has_flag()

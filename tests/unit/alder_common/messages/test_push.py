@@ -13,7 +13,7 @@ def fields_of(push: PushFields) -> tuple[object, ...]:
         for part in push.shards
     ]
     origin = (push.source, push.partition, push.source_identity)
-    told = (push.overflow, push.leader_epoch, push.assignment)
+    told = (push.overflow, push.leader_epoch, push.assignment, push.commits_revision)
     return (push.collection, push.collection_id, push.epoch, *origin, *told, parts)
 
 
@@ -25,7 +25,7 @@ def test_a_serialized_push_has_all_its_fields() -> None:
             ShardRows(5, 6, 9, pa.table({"n": range(size)}), b""),
         )
         for shards in (rows, rows[:1], ()):
-            push = Push("c", 7, 2, "s", 1, "identity", True, shards, 5, 8)
+            push = Push("c", 7, 2, "s", 1, "identity", True, shards, 5, 8, (), 11)
             message = leaf_pb2.ApplyRequest.FromString(serialized(push))
             assert fields_of(message) == fields_of(push)
             assert leaf_pb2.ApplyRequest.FromString(serialized(message)) == message
