@@ -61,6 +61,10 @@ _WORDS_MAX: Final = 16
 _PLAIN_NUMBER: Final = r"0|-?(?:[1-9][0-9]*|(?:0|[1-9][0-9]{0,6})[.][0-9]{0,3}[1-9])"
 """The text that DuckDB prints for the number. A few more do so, but this must never be too wide."""
 _CERTAIN_TIME: Final = f"{time_formats.EXISTING_DATE}(?:[T ](?:[01][0-9]|2[0-3]).*)?"
+_NUMBER_HINT: Final = "^[^a-z]*[0-9]|Infinity"
+"""Occurs in every numeral and every match of NUMBER_LIKE."""
+_TIME_HINT: Final = "(?:^| )[0-9]"
+"""Occurs in every match of TIME_LIKE."""
 _is_number_like: Final = re.compile(_FINITE).fullmatch
 _is_date_like: Final = re.compile(DATE_LIKE).fullmatch
 
@@ -110,8 +114,13 @@ def find_flags(key: str, strings: pa.Array | pa.ChunkedArray) -> Spellings:
     strings = strings.cast(pa.string())
     if key.startswith(_ORDER):
         return _of_order(strings)
+    is_numeric = key.startswith(_NUMBERS)
     strings = strings.filter(pc.less_equal(pc.binary_length(strings), BYTES_MAX))
-    return _of_numbers(strings) if key.startswith(_NUMBERS) else _of_times(strings)
+    # Arrow compiles a pattern in every call, so the long ones cost milliseconds for each column.
+    hint = _NUMBER_HINT if is_numeric else _TIME_HINT
+    if not len(strings := strings.filter(pc.match_substring_regex(strings, hint))):
+        return NONE
+    return _of_numbers(strings) if is_numeric else _of_times(strings)
 
 
 def _of_numbers(strings: pa.Array | pa.ChunkedArray) -> Spellings:
@@ -138,12 +147,15 @@ def _of_times(strings: pa.Array | pa.ChunkedArray) -> Spellings:
 
 def _of_order(strings: pa.Array | pa.ChunkedArray) -> Spellings:
     sample = pc.unique(strings.slice(0, SAMPLE_ROWS))
-    if _matches(sample, f"{DATE_LIKE}|{time_formats.ANY_FORMAT}").false_count > _WORDS_MAX:
+    any_date = f"{DATE_LIKE}|{time_formats.ANY_FORMAT}"
+    if len(sample) > _WORDS_MAX and _matches(sample, any_date).false_count > _WORDS_MAX:
         return frozenset({FREE_TEXT})
+    strings = strings.filter(pc.and_(pc.greater_equal(strings, "0"), pc.less(strings, ":")))
     others = strings.filter(pc.invert(_matches(strings, time_formats.ANY_FORMAT)))
-    others = others.filter(pc.and_(pc.greater_equal(others, "0"), pc.less(others, ":")))
     return frozenset({UNREADABLE}) if pc.any(_matches(others, DATE_LIKE)).as_py() else NONE
 
 
 def _matches(strings: pa.Array | pa.ChunkedArray, pattern: str) -> pa.Array | pa.ChunkedArray:
+    if not len(strings):
+        return pa.array([], pa.bool_())
     return pc.match_substring_regex(strings, f"^(?:{pattern})$")
