@@ -28,4 +28,4 @@ def _decoded(data):
         with suppress(zstandard.ZstdError):
             for at in range(frame.start(), len(data), 1 << 14):
                 parts.append(stream.decompress(data[at : at + (1 << 14)]))
-        yield b"".join(parts)
+        yield from _decoded(b"".join(parts))

@@ -14,7 +14,7 @@ import volume
 from event_loops import on_a_loop
 from small_server import SETTINGS, Server, running
 
-from aggregator.commands.writes import appending, insert
+from aggregator.commands.writes import insert, outdated_rows
 from aggregator.commands.writes.quick_insert import QuickInserts
 from alder.common_errors import invalid
 from alder.conversion import log_records
@@ -206,6 +206,8 @@ class Observed:
 
 @asynccontextmanager
 async def observed(data, settings=SETTINGS):
+    # An INSERT follows each CREATE at once, before a busy machine has opened the shard.
+    settings = replace(settings, leaf=replace(settings.leaf, follow_wait_s=30))
     async with running(data, settings=settings) as server:
         seen, append = Observed(server), server.parts.log.append
         queries = server.aggregator._queries
@@ -232,7 +234,7 @@ async def observed(data, settings=SETTINGS):
 
         with (
             patch.object(server.parts.log, "append", noting),
-            patch.object(appending, "count_current_rows", all_current),
+            patch.object(outdated_rows, "_count", all_current),
             counted(insert, "source_rows"),
             counted(queries._planning, "run"),
             counted(server.aggregator._statements.gate, "place"),
