@@ -175,7 +175,13 @@ class DirectoryObjects:
         return [path.name for path in (self._root / folder).glob(f"*{UNFINISHED}")]
 
     def put(self, key: str, data: bytes | memoryview) -> None:
-        path = self._root / key
+        try:
+            self._write(self._root / key, data)
+        except FileNotFoundError:
+            # A pruner removes unfinished copies of a chunk that another writer has just stored.
+            self._write(self._root / key, data)
+
+    def _write(self, path: Path, data: bytes | memoryview) -> None:
         make_directory(path.parent)
         new = path.with_name(f"{path.name}.{secrets.token_hex(8)}{UNFINISHED}")
         try:
