@@ -14,7 +14,7 @@ import volume
 from event_loops import on_a_loop
 from small_server import SETTINGS, Server, running
 
-from aggregator.commands.writes import insert, outdated_rows
+from aggregator.commands.writes import appending, insert
 from aggregator.commands.writes.quick_insert import QuickInserts
 from alder.common_errors import invalid
 from alder.conversion import log_records
@@ -224,7 +224,7 @@ async def observed(data, settings=SETTINGS):
             return await append(as_stream(request), timeout_s=timeout_s)
 
         async def all_current(_run, _server, _name, _at, rows, sets):
-            return [rows // sets] * sets  # A path that stores nothing has no rows to look for.
+            return [rows // sets] * sets, []  # A path that stores nothing has no rows to look for.
 
         def counted(owner, name):
             call = getattr(owner, name)
@@ -234,7 +234,7 @@ async def observed(data, settings=SETTINGS):
 
         with (
             patch.object(server.parts.log, "append", noting),
-            patch.object(outdated_rows, "_count", all_current),
+            patch.object(appending, "current_rows", all_current),
             counted(insert, "source_rows"),
             counted(queries._planning, "run"),
             counted(server.aggregator._statements.gate, "place"),
