@@ -18,13 +18,14 @@ def main() -> None:
         help="compile for all processors of this architecture, into the Python environment",
     )
     parser.add_argument(
-        "--bitcode", action="store_true", help="update the decoder's bitcode in the source tree"
+        "--bitcode", action="store_true", help="update the bitcode in the source tree"
     )
     given = parser.parse_args()
-    if given.bitcode:
-        compiler.write_bitcode(JSON_LOOPS.source)
-        return
     for loops in JSON_LOOPS, LEAF_LOOPS:
+        if given.bitcode:
+            if compiler.shipped_module(loops.source) is None:
+                compiler.write_bitcode(loops.source)
+            continue
         if not given.install:
             compiler.write(loops.source, loops.cache_path(), loops.processor())
             continue

@@ -1,10 +1,10 @@
 """Compiles the loops of a source module (:mod:`alder_common.compiled.library`) to an object file.
 
-This runs as a process of its own. In a server, numba would take over 100 MB of memory, and hold the
-interpreter's lock for seconds.
+Numba needs half a minute for all loops. So each source module has numba's output beside it, as LLVM
+bitcode for any processor (``make loops``), which only has to be optimised and translated for the
+machine. Numba runs only if that bitcode is outdated.
 
-Numba takes seconds even for a few loops. So a source module that is needed at once has numba's
-output beside it, as LLVM bitcode (``make loops``), which only has to be translated for the machine.
+This runs as a process of its own, because a server would keep the compiler's memory.
 """
 
 import fcntl
@@ -25,8 +25,10 @@ from alder_common.compiled import library
 def object_code(source: ModuleType, processor: library.Processor) -> bytes:
     """The machine code of all loops."""
     machine = library.target_machine(processor)
-    module = shipped_module(source) or _module(source, machine)
+    module = shipped_module(source) or _portable_module(source)
     module.triple, module.data_layout = machine.triple, str(machine.target_data)
+    if source.USES_VECTORS:
+        _optimise(module, machine, vectorises=True)
     return bytes(machine.emit_object(module))
 
 
@@ -40,24 +42,25 @@ def shipped_module(source: ModuleType) -> Any:
 
 
 def write_bitcode(source: ModuleType) -> None:
-    """Updates the bitcode beside a source module. Its loops must not use vectors."""
-    module = _module(source, library.target_machine(library.ANY_PROCESSOR))
-    _write(_bitcode_path(source), library.source_digest(source) + module.as_bitcode())
+    """Updates the bitcode beside a source module."""
+    bitcode = _portable_module(source).as_bitcode()
+    _write(_bitcode_path(source), library.source_digest(source) + bitcode)
 
 
 def _bitcode_path(source: ModuleType) -> Path:
     return Path(str(source.__file__)).with_suffix(".bc")
 
 
-def _module(source: ModuleType, machine: Any) -> Any:
-    """All loops, optimised. A pointer of the type "pages" points to pointers to bytes."""
+def _portable_module(source: ModuleType) -> Any:
+    """All loops, for any processor. A pointer of the type "pages" points to pointers to bytes."""
     import numba  # It takes most of a second, and is often not needed.
     from numba.extending import register_jitable
 
+    # Numba would unroll loops for this machine, and LLVM can't vectorise them well after that.
+    level = "0" if source.USES_VECTORS else "3"
+    os.environ.update(NUMBA_OPT=level, NUMBA_LOOP_VECTORIZE="0")
+    numba.core.config.reload_config()
     module = llvm.parse_assembly("")
-    tuning = llvm.create_pipeline_tuning_options(speed_level=3)
-    if not source.USES_VECTORS:  # Such loops run over a few bytes, and gain more from inlining.
-        numba.config.LOOP_VECTORIZE = tuning.loop_vectorization = tuning.loop_unrolling = False
     for helper in source.HELPERS:
         register_jitable(error_model="numpy")(helper)
     elements = vars(numba) | {"pages": numba.types.CPointer(numba.uint8)}
@@ -73,15 +76,21 @@ def _module(source: ModuleType, machine: Any) -> Any:
     for function in module.functions:
         if not function.is_declaration and not function.name.startswith(library.PREFIX):
             function.linkage = "internal"
-            if not source.USES_VECTORS:
+            if not source.USES_VECTORS:  # Such loops run over a few bytes, and gain from inlining.
                 function.add_function_attribute("alwaysinline")
-    passes = llvm.create_pass_builder(machine, tuning)
-    passes.getModulePassManager().run(module, passes)
+    _optimise(module, library.target_machine(library.ANY_PROCESSOR), vectorises=False)
     # LLVM would abort the server when it loads code with an unknown symbol.
     for function in module.functions:
         if function.is_declaration and not function.name.startswith("llvm."):
             raise AssertionError(f"a loop calls {function.name}, which is not available to it")
     return module
+
+
+def _optimise(module: Any, machine: Any, vectorises: bool) -> None:
+    tuning = llvm.create_pipeline_tuning_options(speed_level=3)
+    tuning.loop_vectorization = tuning.loop_unrolling = vectorises
+    passes = llvm.create_pass_builder(machine, tuning)
+    passes.getModulePassManager().run(module, passes)
 
 
 def _write(path: Path, content: bytes) -> None:
@@ -100,7 +109,4 @@ def write(source: ModuleType, path: Path, processor: library.Processor) -> None:
 
 if __name__ == "__main__":
     name, file, cpu, features = sys.argv[1:]
-    loops = import_module(name)
-    if loops.USES_VECTORS:  # These take long to compile, and numpy replaces them well.
-        os.nice(10)
-    write(loops, Path(file), (cpu, features))
+    write(import_module(name), Path(file), (cpu, features))

@@ -6,34 +6,36 @@ and returns an integer. It must not allocate, raise or call a library, because i
 numba's runtime. With ``USES_VECTORS``, the loops are vectorised for this machine's processor.
 
 An object file is cached for each user, processor and version of the loops. An installation may also
-bring object files that run on many processors, as the image does.
+bring object files that run on many processors, as the image does. After a change to a source
+module, run ``make loops``.
 """
 
 import ctypes
 import hashlib
-import logging
 import os
 import platform
 import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable, Hashable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import llvmlite
 import numpy as np
 
+from alder.common_errors import unavailable
+
 Processor = tuple[str, str]
 """LLVM's name of a processor, and its features."""
+Functions = dict[Hashable, Callable[..., int]]
+"""Compiled loops, by loop and the types of its arrays, and also by loop alone."""
 
-logger = logging.getLogger(__name__)
 PREFIX: Final = "alder"
 ANY_PROCESSOR: Final[Processor] = ("", "")
 WITH_AVX2: Final[Processor] = ("x86-64-v3", "")
@@ -43,71 +45,79 @@ _AVX2_FEATURES: Final = frozenset(
 )
 _ELEMENTS: Final = {np.dtype(code).name: np.dtype(code) for code in "bhiqBHIQd"}
 _COMPILE_S_MAX: Final = 600
-_PAUSE_S: Final = 0.025
-_WAIT_S_MAX: Final = 1
 _DIGEST_BYTES: Final = 32
 
 
 class Library:
     """The compiled loops of one source module in this process. Thread-safe."""
 
+    _all: ClassVar[list[Library]] = []
+
     def __init__(self, source: ModuleType) -> None:
         self.source: Final = source
-        self.functions: dict[Hashable, Callable[..., int]] = {}
-        """By loop and the types of its arrays, or by loop alone. Empty until they are loaded."""
-        self._started = threading.Lock()
-        self._loading = threading.Lock()
-        self._engines: list[object] = []  # They own the memory of the code.
+        self._lock = threading.Lock()
+        self._functions: Functions = {}
+        self._engine: Any = None  # It owns the memory of the code.
+        self._all.append(self)
 
-    def load_in_background(self, pauses: bool = True) -> None:
-        """Starts to load the loops, unless that has been tried before.
+    @classmethod
+    def load_all(cls) -> None:
+        """Loads the loops of all imported modules. Raises AlderError.
 
-        ``pauses``: the process serves queries, and will be idle soon.
+        A server calls this before it forks, so that its processes share the memory, and no query
+        or append waits for the loops.
         """
-        if self._started.acquire(blocking=False):
-            load = partial(self._try_to_load, pauses)
-            threading.Thread(target=load, name="load-loops", daemon=True).start()
+        for library in cls._all:
+            library.load()
 
-    def load_if_compiled(self) -> None:
-        """Waits for the loops if they only have to be loaded, and else starts to compile them."""
-        is_quick = not self._started.locked() and self.stored_code() is not None
-        with self._loading:
-            if is_quick and self._started.acquire(blocking=False):
-                self._try_to_load(pauses=False)
-        self.load_in_background(pauses=False)
+    @cached_property
+    def functions(self) -> Functions:
+        """The loops, which the first use loads."""
+        return self.load()
 
-    def load(self) -> None:
-        """Loads the loops. Raises OSError, ImportError or SubprocessError."""
-        code, llvm = self.compile(), _llvm()
+    def load(self) -> Functions:
+        """Loads the loops, unless that has been done. Raises AlderError."""
+        with self._lock:
+            if not self._functions:
+                try:
+                    self._functions = self._link(self.stored_code() or self._compile())
+                except (OSError, subprocess.SubprocessError) as error:
+                    raise unavailable(f"the compiled loops can't be loaded: {error}") from error
+            return self._functions
+
+    def _link(self, code: bytes) -> Functions:
+        """Makes machine code callable. Raises OSError if the system forbids that."""
+        llvm = _llvm()
         llvm.check_jit_execution()
         machine = target_machine(ANY_PROCESSOR)
-        engine = llvm.create_mcjit_compiler(llvm.parse_assembly(""), machine)
+        self._engine = engine = llvm.create_mcjit_compiler(llvm.parse_assembly(""), machine)
         engine.add_object_file(llvm.ObjectFileRef.from_data(code))
         engine.finalize_object()
-        self._engines.append(engine)
-        functions: dict[Hashable, Callable[..., int]] = {}
+        functions: Functions = {}
         for loop, signatures in self.source.POINTER_TYPES.items():
             for names in signatures:
                 integers = [ctypes.c_int64] * (loop.__code__.co_argcount - len(names))
                 kind = ctypes.CFUNCTYPE(ctypes.c_int64, *[ctypes.c_void_p] * len(names), *integers)
                 function = kind(engine.get_function_address(symbol(loop, names)))
                 functions[loop,] = functions[loop, *map(_ELEMENTS.get, names)] = function
-        self.functions = functions  # All at once, because one operation may need several loops.
+        return functions
 
-    def compile(self) -> bytes:
-        """The machine code, which a child process compiles unless there is an object file."""
-        if code := self.stored_code():
-            return code
+    def _compile(self) -> bytes:
+        """Has a child process write the object file, and returns its machine code."""
         path = self.cache_path()
         # The child must import from the same directories as this process, and no others.
         command = [sys.executable, "-P", "-m", "alder_common.compiled.compiler"]
         command += [self.source.__name__, str(path), *self.processor()]
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
-        subprocess.run(
-            command, env=environment, check=True, capture_output=True, timeout=_COMPILE_S_MAX
+        child = subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=_COMPILE_S_MAX
         )
         if (code := read(path)) is None:
-            raise OSError(f"{path} is missing or damaged")
+            cause = child.stderr.strip().rpartition("\n")[2] or f"exit code {child.returncode}"
+            raise OSError(
+                f"the compiler did not write {path} ({cause}); "
+                "`python -m alder_server.compile` shows the details"
+            )
         return code
 
     def stored_code(self) -> bytes | None:
@@ -141,18 +151,6 @@ class Library:
                     return folder / self.file_name(self.processor())
         raise OSError("there is no private cache directory; set XDG_CACHE_HOME to a writable one")
 
-    def _try_to_load(self, pauses: bool = True) -> None:
-        if pauses:
-            _wait_for_pause()
-        try:
-            self.load()
-        except (OSError, ImportError, subprocess.SubprocessError) as error:
-            logger.warning(
-                "large queries and loads run slower, because the compiled loops can't be loaded "
-                "(%s); `python -m alder_server.compile` shows the cause",
-                error,
-            )
-
 
 def source_digest(source: ModuleType) -> bytes:
     """A hash of the compiler, and of each ``*source.py`` in a source module's folder."""
@@ -182,15 +180,6 @@ def target_machine(processor: Processor) -> Any:
     return target.create_target_machine(*processor, opt=3, jit=True)
 
 
-def _wait_for_pause() -> None:
-    """Waits a while for the process to be idle, because loading LLVM holds the GIL for 30 ms."""
-    for _ in range(round(_WAIT_S_MAX / _PAUSE_S)):
-        used_s = time.process_time()
-        time.sleep(_PAUSE_S)
-        if time.process_time() - used_s < _PAUSE_S / 8:
-            return
-
-
 def _is_private(folder: Path) -> bool:
     """Creates a directory. False if another user could put code there, or this user can't."""
     folder.mkdir(0o700, parents=True, exist_ok=True)
@@ -200,5 +189,5 @@ def _is_private(folder: Path) -> bool:
 
 
 def _llvm() -> Any:
-    """Imports LLVM late, because a server with only small collections never needs it."""
+    """Imports LLVM late, because most commands that import the loops never run one."""
     return import_module("llvmlite.binding")

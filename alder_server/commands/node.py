@@ -19,6 +19,7 @@ from alder.cli.options import (
 from alder.config import NodeConfig, load_node
 from alder.rpc.ports import check_ports
 from alder.system.quick_import import quick_import
+from alder_common.compiled.library import Library
 from alder_common.host.machine import THIS_HOST
 from alder_server.nodes.process import run_until_signal, server_process
 from alder_server.nodes.security import auth_of, check_security, warnings_of
@@ -64,6 +65,7 @@ def _command(name: str, summary: str) -> click.Command:
             close_store(node.storage)
             THIS_HOST.use(node.node_id, node.data, node.tls.cert, node.tls.ca)
             module = quick_import(f"alder_server.nodes.{name}")
+            Library.load_all()
             warnings = warnings_of(node.listen, auth_of(node), node.tls)
             if run_with_query_processes := getattr(module, f"run_{name}", None):
                 run_with_query_processes(node, warnings)

@@ -16,6 +16,7 @@ from alder.cli.options import (
 from alder.config import check_listen, load_with_options, settings_from
 from alder.defaults import DEFAULT_ADDRESS
 from alder.rpc.ports import check_ports
+from alder_common.compiled.library import Library
 from alder_common.host.machine import THIS_HOST
 from alder_server.nodes.gateways import listening
 from alder_server.nodes.process import run_until_signal, server_process
@@ -140,6 +141,7 @@ def serve(
             tailer_processes = fitting if query_processes else 0
         budget = server_budget(settings.memory_bytes, query_processes, tailer_processes)
         settings = within_budget(settings, table, budget, query_processes, leaves)
+        Library.load_all()
         with listening(listen, pg_port, http_port, metrics_port or 0) as listeners:
             server = Standalone(
                 data, listen, leaves, settings, metrics_port or 0, listeners, budget

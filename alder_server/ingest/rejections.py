@@ -85,9 +85,7 @@ class AppendInspector:
     ) -> Mapping[int, str]:
         run = asyncio.get_running_loop().run_in_executor
         try:
-            if isinstance(records, list) or (
-                screen.is_compiled and records.get_total_buffer_size() <= _ON_LOOP_BYTES_MAX
-            ):
+            if isinstance(records, list) or records.get_total_buffer_size() <= _ON_LOOP_BYTES_MAX:
                 rows = screen.doubtful(records)
             else:
                 rows = await run(self._screening, screen.doubtful, records)

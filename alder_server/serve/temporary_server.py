@@ -83,9 +83,6 @@ def _keep(directory: str, afterwards: str, *options: str) -> None:
         # and EOF on stdin triggers the cleanup.
         signal.signal(number, lambda *_: None)
     command = [*_PYTHON, *_SERVE.split(), f"--data={directory}", *options]
-    if afterwards == "remove" and not os.path.isdir(os.path.expanduser("~/.cache/alder-loops")):
-        # Nothing may be left behind, not even a new cache of compiled loops.
-        os.environ.setdefault("XDG_CACHE_HOME", os.path.join(directory, "cache"))
     server = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)
     # Only the server holds the pipe open, so the parent notices if the server fails to start.
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())

@@ -1,16 +1,8 @@
-"""The leaf's compiled loops. No query waits for them: until they are loaded, callers use numpy."""
+"""The leaf's compiled loops."""
 
 from typing import Final
 
-from alder_common.compiled import library
+from alder_common.compiled.library import Library
 from leaf.compiled import source
 
-
-class Library(library.Library):
-    """The loops of :mod:`leaf.compiled.source`."""
-
-    def __init__(self) -> None:
-        super().__init__(source)
-
-
-LIBRARY: Final = Library()
+LIBRARY: Final = Library(source)

@@ -173,10 +173,7 @@ def dictionary_encode(values: pa.Array) -> pa.DictionaryArray:
     fits = (
         is_string or values.type in (pa.int64(), pa.int32()) or pa.types.is_timestamp(values.type)
     )
-    if (
-        not (fits and LIBRARY.functions)
-        or not ROWS_MIN <= len(values) - values.null_count < 1 << 30
-    ):
+    if not (fits and ROWS_MIN <= len(values) - values.null_count < 1 << 30):
         return values.dictionary_encode()
     present = values.drop_null() if values.null_count else values
     if is_string:

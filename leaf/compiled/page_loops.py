@@ -1,4 +1,4 @@
-"""Calls the loops that read stored pages and indexes. They have no form in numpy."""
+"""Calls the loops that read stored pages and indexes."""
 
 from array import array
 from collections.abc import Callable, Iterable
@@ -18,11 +18,6 @@ _ZERO: Final = array("q", [0])
 
 class Malformed(Exception):
     """The loops can't read some blocks. The caller reads them in numpy, which reports damage."""
-
-
-def are_loaded() -> bool:
-    """True if :func:`run` may be called."""
-    return bool(LIBRARY.functions)
 
 
 def integers(values: Iterable[int] | bytes) -> array[int]:

@@ -33,7 +33,7 @@ from leaf.following.linked_segments import LinkedSegments
 from leaf.following.subscriber import Subscriber
 from leaf.node.open_shards import Follower
 from leaf.node.purger import release_snapshots_forever
-from leaf.node.warmup import load_loops_for, warm_up
+from leaf.node.warmup import warm_up
 from leaf.remote.reading import ObjectStorage
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -90,7 +90,6 @@ class FollowingLeaves:
         )
         await asyncio.wrap_future(self._workers.threads.submit(warm_up, self._tools))
         await self.subscriber.reach(0)
-        load_loops_for(shard.view for shard in self.shards.all().values())
 
     async def close(self) -> None:
         """Waits for running work to finish, and closes the DuckDB connections."""

@@ -22,7 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.common_errors import corrupt
-from leaf.compiled.page_loops import Malformed, are_loaded
+from leaf.compiled.page_loops import Malformed
 from leaf.format.frame import Frames, all_unframed, framed, unframed
 from leaf.format.pages import decode_values, encode_values
 from leaf.format.string_runs import Strings, copied
@@ -241,7 +241,7 @@ class StoredDictionary:
         what = self._blocks.what()
         stored = self._blocks.read([page + 1 for page in pages])
         sizes = [min(TERMS_PER_PAGE, self.count - page * TERMS_PER_PAGE) for page in pages]
-        if self._first.type == pa.string() and are_loaded():
+        if self._first.type == pa.string():
             with suppress(Malformed, ValueError):  # The code below reports any damage.
                 return _strings(stored, sizes)
         is_one = len(stored) == 1

@@ -22,7 +22,7 @@ from zlib_ng.zlib_ng import crc32
 from alder.common_errors import corrupt, unsupported
 from alder.errors import AlderError
 from leaf.compiled.frame_source import crc_product, open_frames
-from leaf.compiled.page_loops import Malformed, are_loaded, integers, run
+from leaf.compiled.page_loops import Malformed, integers, run
 
 FRAME_FORMAT: Final = 8
 """The newest frame version. All versions from BASE_VERSION on have the same header.
@@ -55,7 +55,7 @@ _TOGETHER_MIN: Final = 4
 
 
 class Frames:
-    """Blocks that are verified and decompressed together. It needs the compiled loops.
+    """Blocks that are verified and decompressed together.
 
     Checking a block by itself takes about as long as decompressing it, because each call hands the
     interpreter lock to another thread. None stands for an empty content. Methods raise Malformed,
@@ -119,7 +119,7 @@ def unframed(data: bytes, what: str) -> bytes:
 
 def all_unframed(blocks: Sequence[bytes], what: str) -> list[memoryview]:
     """Like :func:`unframed` for each block, but one call decompresses them all."""
-    if len(blocks) >= _TOGETHER_MIN and are_loaded():
+    if len(blocks) >= _TOGETHER_MIN:
         with suppress(Malformed):
             together = Frames(blocks)
             contents = together.contents().data

@@ -16,10 +16,6 @@ from leaf.compiled import page_loops
 from leaf.compiled.index_source import HASH_MULTIPLIER, HASH_SHIFT, HASHED_WORDS_MAX, hash_prefixes
 
 _WORD_BYTES: Final = 8
-_BLOCK_ROWS: Final = 8192
-"""Hashing passes over the strings once for each word, so they should fit into the CPU cache."""
-_USED: Final = np.asarray([(1 << 8 * used) - 1 for used in range(_WORD_BYTES + 1)], np.uint64)
-"""Entry ``n`` is a mask that keeps the first ``n`` bytes of a 64-bit word."""
 
 
 def hash_values(values: pa.Array) -> NDArray[np.uint32]:
@@ -27,7 +23,7 @@ def hash_values(values: pa.Array) -> NDArray[np.uint32]:
     if pa.types.is_string(values.type):
         return hash_strings(values)
     state = np.asarray(values).astype(np.int64).view(np.uint64) * HASH_MULTIPLIER
-    state = _mixed(state) * HASH_MULTIPLIER
+    state = (state ^ (state >> HASH_SHIFT)) * HASH_MULTIPLIER
     hashes: NDArray[np.uint32] = (state >> np.uint64(32)).astype(np.uint32)
     return hashes
 
@@ -58,37 +54,7 @@ def hash_strings_wide(values: pa.Array) -> NDArray[np.uint64]:
 
     The upper 32 bits are the hash that :func:`hash_strings` returns.
     """
-    if page_loops.are_loaded():
-        offsets, data = string_parts(values)
-        hashes = np.empty(len(values), np.uint64)
-        page_loops.run(hash_prefixes, hashes, offsets, data, len(values), len(data))
-        return hashes
-    if len(values) > _BLOCK_ROWS:
-        blocks = (values.slice(at, _BLOCK_ROWS) for at in range(0, len(values), _BLOCK_ROWS))
-        return np.concatenate(list(map(hash_strings_wide, blocks)))
     offsets, data = string_parts(values)
-    data = data[offsets[0] : offsets[-1]]
-    begins, lengths = offsets[:-1] - offsets[0], np.diff(offsets)
-    state = lengths.astype(np.uint64) * HASH_MULTIPLIER
-    padded = np.concatenate([data, np.zeros(_WORD_BYTES, dtype=np.uint8)])
-    words_at = np.ndarray((len(data) + 1,), "<u8", padded.data, strides=(1,))
-    longest = int(lengths.max(initial=0))
-    shortest = int(lengths.min(initial=longest))
-    for word in range(min(HASHED_WORDS_MAX, -(-longest // _WORD_BYTES))):
-        done = word * _WORD_BYTES
-        if done < shortest:
-            words = words_at[begins + done]
-            if shortest < done + _WORD_BYTES:
-                words &= _USED[np.minimum(lengths - done, _WORD_BYTES)]
-            state = _mixed((state ^ words) * HASH_MULTIPLIER)
-            continue
-        rows = np.flatnonzero(lengths > done)
-        words = words_at[begins[rows] + done]
-        words &= _USED[np.minimum(lengths[rows] - done, _WORD_BYTES)]
-        state[rows] = _mixed((state[rows] ^ words) * HASH_MULTIPLIER)
-    return _mixed(state * HASH_MULTIPLIER)
-
-
-def _mixed(state: NDArray[np.uint64]) -> NDArray[np.uint64]:
-    mixed: NDArray[np.uint64] = state ^ (state >> HASH_SHIFT)
-    return mixed
+    hashes = np.empty(len(values), np.uint64)
+    page_loops.run(hash_prefixes, hashes, offsets, data, len(values), len(data))
+    return hashes

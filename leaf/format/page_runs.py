@@ -16,7 +16,6 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import offsets_buffer
-from leaf.compiled import page_loops
 from leaf.compiled.page_loops import Malformed, integers, run
 from leaf.compiled.page_source import FLOATS, INTEGERS, decode_numbers
 from leaf.format.floats import FLOAT_BYTES, scale_of
@@ -65,7 +64,7 @@ def decode_pages(
     if is_compiled(kind) and not any(count & 7 for count in rows[:-1]):
         with suppress(Malformed), decoding(what):
             return _numbers(pages, rows, kind)
-    if is_text(kind) and page_loops.are_loaded():
+    if is_text(kind):
         with suppress(Malformed), decoding(what):
             runs = list(_runs(pages, rows))
             size_bytes = sum(frames.size_bytes for frames, _ in runs)
@@ -77,11 +76,11 @@ def decode_pages(
 
 def is_compiled(kind: pa.DataType) -> bool:
     """True if pages of this type are decoded with little memory besides the result's."""
-    return page_loops.are_loaded() and (is_integral(kind) or pa.types.is_float64(kind))
+    return is_integral(kind) or bool(pa.types.is_float64(kind))
 
 
 def locate_pages(pages: Sequence[bytes | None], rows: Sequence[int], what: str) -> Strings:
-    """Like :func:`decode_pages` for text, but builds no array. It needs the compiled loops."""
+    """Like :func:`decode_pages` for text, but builds no array."""
     with suppress(Malformed), decoding(what):
         return _located(Frames(pages), rows, pa.string())
     return Strings.of_array(decode_pages(pages, rows, pa.string(), what))

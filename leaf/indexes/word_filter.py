@@ -27,7 +27,6 @@ from alder.common_errors import corrupt
 from alder_common.arrays.buffers import list_offsets, string_parts
 from alder_common.sql import text_search
 from leaf.compiled import loops
-from leaf.compiled.library import LIBRARY
 from leaf.compiled.source import STRIPE_BYTES, STRIPES
 from leaf.format import keyspace
 from leaf.format.frame import framed, unframed
@@ -45,7 +44,6 @@ BLOCK_WORDS: Final = STRIPES * STRIPE_BYTES * 8 // 14
 _OCCURRENCES_MAX: Final = 32 * BLOCK_WORDS
 """Bounds the text of a block in which few words repeat often."""
 _PAGE_BYTES_MIN: Final = 8 << 10
-_COMPILED_BYTES_MIN: Final = 4 << 20
 _VERSION: Final = "words"
 _BLOCKS: Final = "blocks"
 _PAGES: Final = "pages"
@@ -212,9 +210,7 @@ def _size_bytes(values: pa.Array) -> int:
 
 
 def _as_strings(values: pa.Array) -> pa.Array:
-    """One string for each row. For much text, this also starts to load the compiled loops."""
-    if values.nbytes >= _COMPILED_BYTES_MIN:
-        LIBRARY.load_in_background(pauses=False)
+    """One string for each row."""
     if not pa.types.is_list(values.type):
         return values
     offsets = list_offsets(values)

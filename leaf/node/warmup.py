@@ -4,7 +4,7 @@ The first query of a process takes tens of milliseconds more: DuckDB opens a con
 its catalog of functions, and libraries import modules only when they need them.
 """
 
-from collections.abc import Generator, Iterable
+from collections.abc import Generator
 from typing import Final
 
 import pyarrow as pa
@@ -13,7 +13,6 @@ from alder.catalog.positions import PositionVector
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.physical_plan import FragmentMode
-from leaf.compiled.library import LIBRARY
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import TABLE
 from leaf.format.keyspace import Counters
@@ -78,12 +77,6 @@ def warm_up(tools: FragmentTools) -> list[FragmentResult]:
 def is_large(view: ShardView) -> bool:
     """True if a shard has so many rows that a process should spend memory to read it faster."""
     return view.rows_stored >= LARGE_ROWS_MIN
-
-
-def load_loops_for(views: Iterable[ShardView]) -> None:
-    """Starts to load the compiled loops if a shard is large enough to need them."""
-    if any(map(is_large, views)):
-        LIBRARY.load_in_background()
 
 
 def _fragment() -> leaf_pb2.Fragment:

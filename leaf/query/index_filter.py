@@ -22,7 +22,6 @@ from alder_common.arrays.buffers import single_array, validity
 from alder_common.catalog import members
 from alder_common.fragments.merged_paths import field_path, merged_path
 from alder_common.sql import text_search
-from leaf.compiled import page_loops
 from leaf.compiled.page_loops import Malformed
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import Index
@@ -283,7 +282,7 @@ def _of_several(
 ) -> Candidates | None:
     """Looks up values in a term index by compiled loops, which decode no whole page."""
     is_listed = 1 < len(values) <= _LISTED_MAX and name.startswith(("string:", "int:"))
-    if not (is_listed and page_loops.are_loaded()) or scope.excluded_indexes:
+    if not is_listed or scope.excluded_indexes:
         return None
     columns = raw_columns([segment], [name])
     if columns[0].index is not Index.TERMS or columns[0].meta is None:

@@ -12,7 +12,6 @@ from math import prod
 from typing import Final
 
 from alder_common.fragments.physical_plan import SELECTIVE_SHARE
-from leaf.compiled.library import LIBRARY
 from leaf.format.dictionary import TERMS_MAX
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.states import is_number
@@ -75,7 +74,6 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
     if candidates is not None and candidates * SELECTIVE_SHARE <= rows:
         raise Unsupported("indexes leave few rows")
     missing = job.missing()
-    LIBRARY.load_in_background()
     if _has_unique_keys(shards, job, bool(missing.rows)):
         job.reader.unique_keys.add(grouping_name(job.plan()))
         return Choice.KERNELS

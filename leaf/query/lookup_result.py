@@ -11,7 +11,6 @@ from numpy.typing import NDArray
 
 from alder.catalog.field_types import ROW_COLUMN, quote
 from alder.v1 import leaf_pb2
-from leaf.compiled import page_loops
 from leaf.engine.projection import TABLE, engine_names, is_stored, projection, reads_lists
 from leaf.format.segment_meta import TEMPLATES
 from leaf.query.prepared import InputColumns, PreparedFragment
@@ -191,8 +190,6 @@ def take_rows(found: Sequence[Matched], indexes: NDArray[np.int64]) -> list[Matc
 
 def join_segments(found: Sequence[Matched]) -> list[Matched]:
     """Joins the rows of single segments of each shard, so that they are read together."""
-    if not page_loops.are_loaded():
-        return [*found]
     joined: list[Matched] = []
     for _, same in groupby(found, lambda one: (id(one.streams), _segment_of(one) is None)):
         own = list(same)

@@ -1,8 +1,7 @@
 """Finds the few rows of a shard's segments that an equality leaves, for all segments at once.
 
-The calls of a search depend on its conditions, and not on the number of segments. It needs the
-compiled loops. Without them, and if too many rows are left, operators search each segment by itself
-(:mod:`leaf.query.index_filter`).
+The calls of a search depend on its conditions, and not on the number of segments. If too many
+rows are left, operators search each segment by itself (:mod:`leaf.query.index_filter`).
 """
 
 from collections.abc import Sequence
@@ -15,13 +14,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import numbers_of, single_array
-from leaf.compiled import page_loops
-from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import Malformed
 from leaf.compiled.page_source import ROW_BITS
 from leaf.indexes import zones
 from leaf.query.prepared import PreparedFragment
-from leaf.query.shard_filter import LARGE_ROWS_MIN
 from leaf.query.shard_read import ShardAtCut
 from leaf.remote.requests import AT_ONCE
 from leaf.scan.checks import Comparison, ValueCheck
@@ -64,10 +60,6 @@ def is_equality(check: ValueCheck) -> TypeGuard[Comparison]:
 def search_of(shard: ShardAtCut, prepared: PreparedFragment, rows_max: int) -> Search | None:
     """The search for a fragment's rows in a shard; None if there can't be one."""
     if not (shard.places and prepared.terms) or shard.subset or shard.filter.scope.excluded_indexes:
-        return None
-    if not page_loops.are_loaded():
-        if shard.rows_total >= LARGE_ROWS_MIN:
-            LIBRARY.load_in_background()
         return None
     checks = prepared.value_checks
     equalities = [*filter(is_equality, checks)]

@@ -46,14 +46,14 @@ class StructLists:
         places = rows.positions >> ROW_BITS
         members = {at: rows.segments[at].members(self._column.path) for at in {*places.tolist()}}
         parsed = [at for at, one in members.items() if any(map(one.needs_parsing, self._lengths))]
-        if page_loops.are_loaded() and not parsed:
+        if not parsed:
             unstored = [
                 name
                 for name in self._scalars
                 if any(one.needs_parsing(name) for one in members.values())
             ]
             return self._from_columns(rows, unstored, reader)
-        is_parsed = np.isin(places, parsed if page_loops.are_loaded() else [*members])
+        is_parsed = np.isin(places, parsed)
         parts = [self.read(one, streams, reader) for one in selections(rows.taken(is_parsed))]
         if not is_parsed.all():
             parts.append(self.read(rows.taken(~is_parsed), streams, reader))

@@ -12,13 +12,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.arrays.buffers import true_mask, validity
+from alder_common.arrays.buffers import true_mask
 from leaf.compiled import page_loops
-from leaf.compiled.library import LIBRARY
 from leaf.compiled.string_source import ANY_CHARACTER, ANY_TEXT, WINDOW_BYTES, match_pattern
 from leaf.format.string_runs import Strings
 from leaf.scan.batches import Batch
-from leaf.scan.checks import Mask, TermMatches, joined_masks, mask_by_terms
+from leaf.scan.checks import Mask, TermMatches, mask_by_terms
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.columns import SPAN_ROWS_MAX
 
@@ -30,9 +29,6 @@ _LOWERED_TO_ASCII: Final = {
     "\N{LATIN CAPITAL LETTER I WITH DOT ABOVE}": "i",
 }
 """The only other characters whose lowercase form is ASCII."""
-_UNCOMPILED_ROWS_MAX: Final = 1 << 13
-"""Without the compiled loops, DuckDB searches more strings faster than Arrow."""
-_COMPILED_ROWS_MIN: Final = 1 << 18
 
 
 class Pattern:
@@ -97,30 +93,20 @@ class PatternCheck:
         """Raises Unsupported."""
         return cls(column, operator, text, Pattern(text, operator.endswith("ilike")))
 
-    def mask(self, batch: Batch) -> Mask | None:
-        """True for the rows that match; None if DuckDB is faster."""
-        if batch.part.data.rows >= _COMPILED_ROWS_MIN:
-            LIBRARY.load_in_background()
+    def mask(self, batch: Batch) -> Mask:
+        """True for the rows that match."""
         if (found := mask_by_terms(batch, self.column, self, self._of_terms)) is not None:
             return found
         if len(batch) > SPAN_ROWS_MAX:
             masks = [self.mask(Batch(batch.part, rows)) for rows in batch.split([self.column])]
-            return joined_masks(masks)
-        if page_loops.are_loaded():
-            return self._of_strings(batch.strings(self.column))
-        if len(batch) > _UNCOMPILED_ROWS_MAX:
-            return None
-        return self._of_array(batch.column(self.column, pa.string()))
+            return np.concatenate(masks)
+        return self._of_strings(batch.strings(self.column))
 
     def _of_terms(self, terms: pa.Array) -> TermMatches:
-        if len(terms) and page_loops.are_loaded():
-            return TermMatches(self._of_strings(Strings.of_array(terms)))
-        return TermMatches(self._of_array(terms))
+        if not len(terms):
+            return TermMatches(np.zeros(0, np.bool_))
+        return TermMatches(self._of_strings(Strings.of_array(terms)))
 
     def _of_strings(self, strings: Strings) -> Mask:
         found = self.pattern.in_strings(strings)
         return strings.valid & ~found if self.operator.startswith("not") else found
-
-    def _of_array(self, values: pa.Array) -> Mask:
-        found = self.pattern.in_array(values)
-        return validity(values) & ~found if self.operator.startswith("not") else found

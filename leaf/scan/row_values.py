@@ -20,7 +20,6 @@ from alder.catalog.field_types import column_name, quote, single_sql_type
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import converted, single_array
-from leaf.compiled import page_loops
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, Projection, engine_names, is_stored, projection
 from leaf.remote.reading import CONTEXT
@@ -178,7 +177,7 @@ class ValueReader:
         every = range(segment.rows) if rows is None else rows
         if not (isinstance(segment, Segment) and segment.has(name) and len(every)):
             return None
-        if segment.is_coded(name) or not page_loops.are_loaded():
+        if segment.is_coded(name):
             return None
         own = Part(segment, part.streams)
 

@@ -3,8 +3,8 @@
 A scan decodes and caches a *span*: neighbouring pages, up to a hundred thousand rows or so. The
 cache holds the compact form of a span: dictionary codes instead of strings, and integers and
 decimals in the narrowest type that fits the segment. A point lookup reads only its values from the
-stored pages (:mod:`leaf.segment.page_reader`). Without the compiled loops, and for types that they
-lack, it decodes and caches single pages.
+stored pages (:mod:`leaf.segment.page_reader`). For types that the compiled loops lack, it decodes
+and caches single pages.
 
 Strings without a dictionary cost much memory. So the first search of a span, or the first read of a
 few of its rows, works in the decompressed pages. Only a span that is needed again is cached.
@@ -15,7 +15,7 @@ For aggregations and for scattered rows, a column of numbers or codes is cached 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
-from itertools import count, filterfalse
+from itertools import filterfalse
 from typing import Final, cast
 
 import numpy as np
@@ -24,8 +24,6 @@ from numpy.typing import NDArray
 
 from alder.arrow_take import take_rows
 from alder_common.arrays.buffers import converted, numbers_of, short_decimal, taken
-from leaf.compiled import page_loops
-from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import Malformed
 from leaf.format.page_runs import decode_pages, is_compiled, locate_pages
 from leaf.format.pages import decoding, is_integral, undecodable
@@ -54,9 +52,6 @@ _NOTE_BYTES: Final = 300
 _CODE_BYTES: Final = 2
 """The usual size of a code. The real one is known only after reading the dictionary."""
 _INTEGER_TYPES: Final = (pa.int8(), pa.int16(), pa.int32())
-_DECODED_PAGES: Final = count()
-_DECODED_PAGES_MAX: Final = 1 << 10
-"""Once point lookups have decoded so many pages, the compiled loops are worth their memory."""
 Rows = NDArray[np.int64]
 
 
@@ -121,7 +116,7 @@ class ColumnPages:
     def _is_first_read(self, name: str, pages: range) -> bool:
         """Notes a read of strings that have no dictionary. False for other columns."""
         meta = self._columns[name]
-        if meta.coded or not name.startswith("string:") or not page_loops.are_loaded():
+        if meta.coded or not name.startswith("string:"):
             return False
         key = b"read " + _span_key(meta, pages)
         if self._blocks.is_cached(key):
@@ -316,10 +311,9 @@ class ColumnPages:
         if not len(rows):
             return {name: pa.nulls(0, value_type(name)) for name in names}
         found: dict[str, pa.Array] = {}
-        if page_loops.are_loaded():
-            columns = [[self._raw_column(name, as_codes)] for name in names]
-            with suppress(Malformed):
-                found = read_values(columns, np.array(rows, np.int64))
+        columns = [[self._raw_column(name, as_codes)] for name in names]
+        with suppress(Malformed):
+            found = read_values(columns, np.array(rows, np.int64))
         for name in filterfalse(found.__contains__, names):
             compact = self._of_single_pages(name, rows)
             with decoding(self._what(name)):
@@ -346,8 +340,6 @@ class ColumnPages:
                 # A slice would keep the memory of all pages alive.
                 pages[page] = own = pa.concat_arrays([decoded.slice(at * size, size)])
                 self._blocks.keep(keys[page], own, own.get_total_buffer_size())
-                if next(_DECODED_PAGES) == _DECODED_PAGES_MAX:
-                    LIBRARY.load_in_background()
         picked = [_picked(pages[page], within[own], 0) for page, own in parts.items()]
         return pa.concat_arrays(picked)
 

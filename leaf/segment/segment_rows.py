@@ -11,7 +11,6 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.catalog.members import LIST, list_path
-from leaf.compiled import page_loops
 from leaf.compiled.page_loops import Malformed, zeros
 from leaf.compiled.page_source import BLOCK_BITS, PAGE_BITS, ROW_BITS, ROW_MASK
 from leaf.format.pages import PAGE_ROWS, UNDECODABLE
@@ -131,7 +130,7 @@ class SegmentRows:
         """
         count, known = len(self.positions), self._known
         names = [*filterfalse(known.__contains__, dict.fromkeys(names))]
-        if not (0 < count * len(names) <= VALUES_MAX and page_loops.are_loaded()):
+        if not 0 < count * len(names) <= VALUES_MAX:
             return known
         is_dense = count > _PICKED_MIN * len(self.segments) and TEMPLATES not in names
         if is_dense and all(one.has_cached(name) for one in self.segments for name in names):

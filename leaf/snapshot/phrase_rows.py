@@ -16,7 +16,6 @@ from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import numbers_of, validity
 from alder_common.sql import text_search
-from leaf.compiled.library import LIBRARY
 from leaf.indexes import text, word_filter, words
 from leaf.indexes.row_sets import Bits, RowSet, of_numbers
 from leaf.segment.page_cache import ENTRY_BYTES
@@ -31,7 +30,6 @@ FILTERED_SHARE: Final = 16
 _SPAN_PIECES: Final = 512
 _TOUCHED_MIN: Final = 64
 """If the wanted rows lie in this many pieces of a span, all its rows are searched and cached."""
-_COMPILED_ROWS_MIN: Final = 1 << 18
 _LOCKS: Final = tuple(threading.Lock() for _ in range(256))
 """A thread holds one of these while it loads a result, and never takes a second one."""
 
@@ -148,8 +146,6 @@ class PhraseRows:
         return found
 
     def _read(self, rows: Rows | range) -> Mask:
-        if len(rows) * FILTERED_SHARE >= self._rows >= _COMPILED_ROWS_MIN:
-            LIBRARY.load_in_background()
         return np.concatenate([*map(self._holds, self.segment.column(self.column, rows).chunks)])
 
     def _holds(self, values: pa.Array) -> Mask:

@@ -5,8 +5,6 @@ from collections.abc import Iterator
 import pytest
 from client_fakes import Model, fake_server
 
-from leaf.compiled.library import Library
-
 
 @pytest.fixture
 def server() -> Iterator[tuple[str, Model]]:
@@ -18,21 +16,3 @@ def server() -> Iterator[tuple[str, Model]]:
 @pytest.fixture
 def model(server: tuple[str, Model]) -> Model:
     return server[1]
-
-
-@pytest.fixture(autouse=True)
-def _without_page_loops(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An earlier test may have started to load them, which would change counts of work."""
-    monkeypatch.setattr("leaf.compiled.page_loops.LIBRARY", Library())
-
-
-@pytest.fixture(scope="session")
-def compiled() -> Library:
-    loaded = Library()
-    loaded.load()
-    return loaded
-
-
-@pytest.fixture
-def with_page_loops(monkeypatch: pytest.MonkeyPatch, compiled: Library) -> None:
-    monkeypatch.setattr("leaf.compiled.page_loops.LIBRARY", compiled)

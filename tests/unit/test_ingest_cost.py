@@ -22,10 +22,10 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source, SourcePartition
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from alder_common.catalog.slots import SLOTS
+from alder_common.compiled.library import Library
 from alder_log import EmbeddedLog, LogSettings
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
-from tailer.decode.json.scanner import LIBRARY
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
 
@@ -39,9 +39,9 @@ APPENDS = 8
 
 
 @pytest.fixture(autouse=True, scope="module")
-def with_json_loops() -> None:
-    """A tailer loads them after its first 256 KiB."""
-    LIBRARY.load()
+def with_loops() -> None:
+    """A server loads them while it starts, so that work is not counted."""
+    Library.load_all()
 
 
 @pytest.fixture(autouse=True)

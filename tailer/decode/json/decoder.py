@@ -10,7 +10,7 @@ limit allows, the paths that this decoder saw first get the columns.
 
 from collections.abc import Iterable, Iterator
 from functools import cached_property
-from typing import ClassVar, Final
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -20,7 +20,7 @@ from tailer.decode.engine import Engine
 from tailer.decode.json.columns import Columns
 from tailer.decode.json.key_tree import KeyTree
 from tailer.decode.json.reference import Reference
-from tailer.decode.json.scanner import LIBRARY, Scanner
+from tailer.decode.json.scanner import Scanner
 from tailer.decode.json.strict_parser import StrictParser
 from tailer.decode.model import Decoded, DecodeLimits, NewPath, rejected_rows
 from tailer.decode.parts import Part, join_parts
@@ -31,10 +31,6 @@ _PIECE_BYTES_MIN: Final = 2 << 20
 _PIECE_BYTES_PER_PATH: Final = 4 << 10
 _PIECE_BYTES_MAX: Final = 16 << 20
 _PIECE_ROWS_MAX: Final = 65_536
-_REFERENCE_ROWS_MAX: Final = 1_024
-"""The loops may be loaded by the next piece."""
-LOAD_BYTES_MIN: Final = 256 << 10
-"""A process loads the loops after this much input. Samples and idle streams need none."""
 
 
 class JsonDecoder:
@@ -45,8 +41,6 @@ class JsonDecoder:
     fewer than ``fast_rows_min`` rows go to the reference decoder. A short-lived decoder can reuse
     the ``engine`` of an earlier one, because connecting is slow.
     """
-
-    _slow_bytes: ClassVar[int] = 0
 
     def __init__(
         self,
@@ -86,7 +80,8 @@ class JsonDecoder:
         repaired: dict[int, str] = {}
         float_paths: dict[int, dict[str, str]] = {}
         start, hashes = 0, np.zeros(len(values), np.int64) if templates else None
-        for piece, is_scanned in self._pieces(values):
+        is_scanned = len(values) >= self._fast_rows_min
+        for piece in self._pieces(values):
             reference, cells = Reference(self._parser, self._tree, piece, start, repairs), None
             if is_scanned:
                 own = None if hashes is None else hashes[start:]
@@ -123,24 +118,17 @@ class JsonDecoder:
     def _scanner(self) -> Scanner:
         return Scanner(self._tree, self._limits)
 
-    def _pieces(self, values: pa.Array | pa.ChunkedArray) -> Iterator[tuple[pa.Array, bool]]:
-        """Slices the input into pieces, and says for each whether the loops can scan it."""
-        may_scan = len(values) >= self._fast_rows_min
+    def _pieces(self, values: pa.Array | pa.ChunkedArray) -> Iterator[pa.Array]:
+        """Slices the input into pieces that are decoded at once."""
         for rest in _binary_chunks(values):
             rest = rest.fill_null(b"") if rest.null_count else rest
-            if may_scan and not LIBRARY.functions:
-                JsonDecoder._slow_bytes += rest.nbytes
-                if self._slow_bytes >= LOAD_BYTES_MIN:
-                    LIBRARY.load_if_compiled()
             while len(rest):
-                is_scanned = may_scan and bool(LIBRARY.functions)
-                rows_max = _PIECE_ROWS_MAX if is_scanned else _REFERENCE_ROWS_MAX
-                piece = rest.slice(0, rows_max) if len(rest) > rows_max else rest
+                piece = rest.slice(0, _PIECE_ROWS_MAX) if len(rest) > _PIECE_ROWS_MAX else rest
                 size = min(_PIECE_BYTES_PER_PATH * len(self._tree.nodes), _PIECE_BYTES_MAX)
                 if piece.get_total_buffer_size() > (size := max(size, _PIECE_BYTES_MIN)):
                     total = np.cumsum(pc.binary_length(piece).to_numpy(), dtype=np.int64)
                     piece = piece[: max(1, total.searchsorted(size, side="right"))]
-                yield piece, is_scanned
+                yield piece
                 rest = () if piece is rest else rest.slice(len(piece))
 
 

@@ -8,7 +8,6 @@ from reference import same_rows
 from scanned_tables import ROWS, SEAL_ROWS, counting, lowered_limits, reference, serving
 
 from alder.v1 import leaf_pb2
-from leaf.compiled.library import LIBRARY, Library
 from leaf.engine.duckdb_pool import Engine
 from leaf.kernels import aggregation, column_codes, unique_keys
 
@@ -28,7 +27,6 @@ def loaded(tmp_path_factory):
     root = tmp_path_factory.mktemp("first-runs")
     with serving(root):
         pass
-    LIBRARY.load()
     with lowered_limits(), pytest.MonkeyPatch.context() as patch:
         patch.setattr("leaf.query.kernel_choice.BUILT_ROWS_MAX", ROWS // 2)
         patch.setattr(unique_keys, "GROUPS_MIN", 0)
@@ -61,10 +59,8 @@ def compare(server, truth, statements):
         assert same_rows(rows, truth.sql(sql).fetchall(), ordered=True), way + sql
 
 
-@pytest.mark.parametrize("where", ["in pages", "in cached strings", "without compiled loops"])
-def test_generated_searches_equal_duckdb(loaded, truth, where, monkeypatch):
-    if where == "without compiled loops":
-        monkeypatch.setattr("leaf.compiled.page_loops.LIBRARY", Library())
+@pytest.mark.parametrize("where", ["in pages", "in cached strings"])
+def test_generated_searches_equal_duckdb(loaded, truth, where):
     with serving(loaded, **({"cache_bytes": 0} if where == "in pages" else {})) as server:
         seeds = range(volume.size(40, 1500))
         compare(server, truth, (Scans(f"{where} {seed}").search() for seed in seeds))

@@ -14,8 +14,6 @@ from scanned_tables import ROWS, counting, lowered_limits, reference, serving
 from aggregator.engine import engine
 from aggregator.gather import key_filters
 from leaf.calls.fragment import FragmentCalls
-from leaf.compiled import page_loops
-from leaf.compiled.library import Library
 from leaf.kernels import filters, partials
 from leaf.query.kernel_choice import Choice
 from leaf.scan.row_values import ValueReader
@@ -94,10 +92,7 @@ def test_a_selective_join_makes_few_calls_and_decodes_few_pages(loaded, truth):
         ),
     ],
 )
-def test_explain_names_the_operators_that_run(loaded, truth, sql, operators, monkeypatch):
-    monkeypatch.setattr(page_loops, "LIBRARY", Library())
-    page_loops.LIBRARY.load()
-
+def test_explain_names_the_operators_that_run(loaded, truth, sql, operators):
     def listed(command):
         lines = server.execute(f"{command} {sql}").fetchall()
         return re.findall(r"─ operator ([^:]+): \w", str(lines))

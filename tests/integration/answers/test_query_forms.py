@@ -26,8 +26,6 @@ from bench.generators import visits
 from bench.harness import form_clients
 from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
-from leaf.compiled import page_loops
-from leaf.compiled.library import Library
 from leaf.format import value_texts
 from leaf.format.mixed_templates import MixedTemplates
 from leaf.query.point_lookup import PointLookup
@@ -118,8 +116,6 @@ def differences(clients, reference, calls, form, tenant):
 @pytest.fixture(autouse=True)
 def routes_of_large_collections(monkeypatch):
     """The events are too few to be searched as those of an application would be."""
-    monkeypatch.setattr(page_loops, "LIBRARY", Library())
-    page_loops.LIBRARY.load()
     for name in ("SEARCHED_ROWS_MIN", "WHOLE_ROWS_MAX", "TOP_N_ROWS_MIN"):
         monkeypatch.setattr(physical_plan, name, 0)
     monkeypatch.setattr(physical_plan, "PICKED_SHARE", 8)

@@ -21,7 +21,6 @@ from aggregator.engine import engine
 from aggregator.execution.run_plan import PlanRunner
 from alder.common_errors import corrupt
 from alder.v1 import leaf_pb2
-from leaf.compiled.library import LIBRARY
 from leaf.format.pages import PAGE_ROWS
 from leaf.query.scan import Scan
 from leaf.scan.batches import Batch
@@ -72,12 +71,11 @@ def on_the_leaf(monkeypatch):
     monkeypatch.setattr(PlanRunner, "_attempt", lambda *given, **_: attempt(*given[:3], False))
 
 
-@pytest.mark.parametrize("where", ["in the aggregator", "on the leaf", "with compiled loops"])
+@pytest.mark.parametrize("where", ["in the aggregator", "on the leaf", "in kernels"])
 def test_generated_statements_equal_duckdb(
     server, truth, where, request, pytestconfig, monkeypatch
 ):
-    if where == "with compiled loops":
-        LIBRARY.load()
+    if where == "in kernels":
         monkeypatch.setattr("leaf.query.kernel_choice.BUILT_ROWS_MAX", ROWS)
     if where == "on the leaf":
         request.getfixturevalue("on_the_leaf")

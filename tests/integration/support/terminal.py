@@ -69,6 +69,8 @@ def terminal(folder: Path, *command: object, **variables: str) -> Iterator[Termi
         pytest.skip("TERMINAL TESTS SKIPPED: there is no tmux")
     personal = ("PAGER", "LESS", "NO_COLOR", "COLUMNS", "LINES", "XDG_", "TMUX", "VISUAL")
     environment = {name: text for name, text in os.environ.items() if not name.startswith(personal)}
+    # Otherwise each server would compile the loops again.
+    environment["XDG_CACHE_HOME"] = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     environment |= {"HOME": str(folder), "LC_ALL": "C.UTF-8", **variables}
     with tempfile.TemporaryDirectory() as own:
         Path(own, "config").write_text(_CONFIG)

@@ -6,8 +6,9 @@ from unittest.mock import patch
 import numpy as np
 import pyarrow as pa
 
+from alder.common_errors import corrupt
 from leaf.compiled import page_loops, source
-from leaf.format.pages import PAGE_ROWS
+from leaf.format.pages import PAGE_ROWS, decode_page
 from leaf.segment import page_reader
 from leaf.segment.raw_blocks import FORMS
 
@@ -31,6 +32,14 @@ def in_python(loop, *arguments):
     if result < 0:
         raise page_loops.Malformed
     return result
+
+
+def plainly_decoded(page, kind, rows):
+    """What the decoder of single pages, which has no compiled loop, makes of a stored page."""
+    values = decode_page(page, kind, "page")
+    if len(values) != rows:
+        raise corrupt("the page has an unexpected number of rows")
+    return values
 
 
 def picked(payload, kind, rows):

@@ -188,7 +188,6 @@ def run_with_bounds_checks(loop, arrays, *integers):
 
 
 if __name__ == "__main__":
-    scanner.LIBRARY.load()
     scanner.run = run_with_bounds_checks
     first = seed = Random().getrandbits(40)
     end_s = time.monotonic() + 60 * float(sys.argv[1])

@@ -18,7 +18,7 @@ from leaf.query.executor import run_fragment
 
 
 @pytest.fixture
-def asked(tmp_path, with_page_loops):
+def asked(tmp_path):
     with asked_shard(tmp_path) as shard:
         rows = [{"n": n, "word": "common" if n % 4 else f"w{n % 400}"} for n in range(4_000)]
         shard.push(rows, seal=True)

@@ -1,36 +1,24 @@
-"""The compiled loops give numpy's results, stay within their arrays, and load safely."""
+"""The compiled loops give numpy's results, and stay within their arrays."""
 
-import logging
 import re
-import subprocess
-import sys
-from types import SimpleNamespace
 
 import numpy as np
 import pyarrow as pa
 import pytest
 
 from alder_common.arrays.json_tokens import padded
-from alder_common.compiled import library
-from leaf.compiled import loops, source
-from leaf.compiled.library import Library
-
-
-@pytest.fixture(scope="module")
-def compiled():
-    loaded = Library()
-    loaded.load()
-    return loaded
+from leaf.compiled import loops
+from leaf.compiled.library import LIBRARY
 
 
 @pytest.fixture(params=["machine code", "Python", "numpy"])
-def way(request, monkeypatch, compiled):
+def way(request, monkeypatch):
     """As Python, a loop gets the arrays themselves, so numpy checks every index."""
-    own = compiled if request.param == "machine code" else Library()
     if request.param == "Python":
-        own.functions = {key: key[0] for key in compiled.functions}
+        monkeypatch.setattr(LIBRARY, "functions", {key: key[0] for key in LIBRARY.functions})
         monkeypatch.setattr(loops, "_address", np.ravel)
-    monkeypatch.setattr(loops, "LIBRARY", own)
+    elif request.param == "numpy":
+        monkeypatch.setattr(LIBRARY, "functions", {})
     monkeypatch.setattr(loops, "ROWS_MIN", 1)
     with np.errstate(over="ignore"):
         yield
@@ -110,7 +98,7 @@ def test_words_are_hashed_and_filtered_alike_in_every_way(way, monkeypatch):
     every = [word for own in words for word in own]
     assert [bytes(data[slice(*pair)]).decode() for pair in np.reshape(edges, (-1, 2))] == every
     assert flags == [not word.isascii() for word in every]
-    monkeypatch.setattr(loops, "LIBRARY", Library())
+    monkeypatch.setattr(LIBRARY, "functions", {})
     assert found == results()
 
 
@@ -119,51 +107,6 @@ def test_strings_with_equal_hashes_stay_distinct(way, monkeypatch, strings):
     numbered = loops._numbered
     monkeypatch.setattr(loops, "_numbered", lambda hashes: numbered(hashes * 0))
     assert loops.dictionary_encode(pa.array(strings)).to_pylist() == strings
-
-
-@pytest.mark.slow
-def test_a_server_loads_all_loops_without_numba(compiled):
-    assert len({*map(id, compiled.functions.values())}) == sum(
-        map(len, source.POINTER_TYPES.values())
-    )
-    code = "import sys, leaf.service; from leaf.compiled.library import LIBRARY; "
-    code += (
-        "assert 'llvmlite.binding' not in sys.modules; LIBRARY.load(); "
-        "assert 'numba' not in sys.modules"
-    )
-    subprocess.run([sys.executable, "-c", code], check=True, timeout=120)
-
-
-def test_a_damaged_file_is_not_loaded(compiled, tmp_path):
-    data, path = compiled.cache_path().read_bytes(), tmp_path / "loops.o"
-    path.write_bytes(data)
-    assert library.read(path)
-    path.write_bytes(data[:-1])
-    assert library.read(path) is None
-
-
-def test_no_code_is_loaded_from_where_others_can_write(tmp_path, monkeypatch, caplog):
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "home"))
-    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "tmp"))
-    for place in ("home", "tmp"):
-        folder = Library().cache_path().parent
-        assert folder.parent.name == place
-        folder.chmod(0o777)
-    own = Library()
-    with caplog.at_level(logging.WARNING):
-        own._try_to_load()
-    assert not own.functions
-    assert "set XDG_CACHE_HOME" in caplog.text
-
-
-@pytest.mark.parametrize(("busy", "waits"), [(0, 1), (3, 4), (1000, 40)])
-def test_loading_waits_for_a_pause_but_not_forever(monkeypatch, busy, waits):
-    slept, loaded = [], []
-    clock = SimpleNamespace(sleep=slept.append, process_time=lambda: sum(slept[:busy]))
-    monkeypatch.setattr(library, "time", clock)
-    monkeypatch.setattr(library.Library, "load", lambda _: loaded.append(len(slept)))
-    Library()._try_to_load()
-    assert loaded == [waits]
 
 
 @pytest.mark.parametrize("word", ["q", "query", "q" + "x" * 90])

@@ -1,23 +1,18 @@
-"""The compiled decoder of numbers restores every bit, as numpy does, and stays inside its pages."""
+"""The compiled decoder of numbers restores every bit, and stays inside its pages."""
 
 from random import Random
 
 import pyarrow as pa
 import pytest
 import volume
-from checked_loops import in_python
+from checked_loops import in_python, plainly_decoded
 
 from alder.errors import AlderError
-from leaf.compiled import page_loops
-from leaf.compiled.library import Library
 from leaf.format import page_runs
 from leaf.format.frame import framed
 from leaf.format.pages import encode_page, encode_values
 
 KINDS = [pa.int8(), pa.int16(), pa.int32(), pa.int64(), pa.timestamp("us"), pa.float64()]
-
-
-pytestmark = pytest.mark.usefixtures("with_page_loops")
 
 
 def page_values(rng, kind, rows):
@@ -55,14 +50,13 @@ def test_numbers_are_decoded_without_numpy(kind, monkeypatch):
 
 
 @pytest.mark.parametrize("kind", [pa.int16(), pa.int64(), pa.float64()], ids=str)
-def test_a_malformed_page_has_the_same_outcome_as_in_numpy(kind, monkeypatch, compiled):
+def test_a_malformed_page_has_the_same_outcome_as_in_the_plain_decoder(kind, monkeypatch):
     monkeypatch.setattr(page_runs, "run", in_python)
     rng, refused = Random(2), 0
 
-    def outcome(library):
-        monkeypatch.setattr(page_loops, "LIBRARY", library)
+    def outcome(decode):
         try:
-            return bits(page_runs.decode_pages([framed(bytes(payload))], [21], kind, "page"))
+            return bits(decode(framed(bytes(payload))))
         except AlderError as error:
             return error.reason
 
@@ -70,7 +64,7 @@ def test_a_malformed_page_has_the_same_outcome_as_in_numpy(kind, monkeypatch, co
         whole = encode_values(page_values(rng, kind, 21), may_scale=True)
         payload = bytearray(whole[: rng.choice([5, 6, 20, None, None, None])])
         payload[rng.randrange(min(len(payload), 27))] = rng.choice([0, 1, 2, 9, 30, 255])
-        found = outcome(compiled)
-        assert found == outcome(Library()), payload
+        found = outcome(lambda page: page_runs.decode_pages([page], [21], kind, "page"))
+        assert found == outcome(lambda page: plainly_decoded(page, kind, 21)), payload
         refused += not isinstance(found, pa.Array)
     assert refused > volume.cases(300)

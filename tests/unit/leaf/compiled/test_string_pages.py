@@ -7,11 +7,10 @@ import numpy as np
 import pyarrow as pa
 import pytest
 import volume
-from checked_loops import in_python
+from checked_loops import in_python, plainly_decoded
 
 from alder.errors import AlderError
 from leaf.compiled import frame_source, page_loops
-from leaf.compiled.library import Library
 from leaf.compiled.page_loops import Malformed
 from leaf.format import dictionary, frame, page_runs, string_runs
 from leaf.format.frame import Frames, framed, framed_plain
@@ -21,8 +20,6 @@ from leaf.scan import patterns
 from leaf.scan.patterns import Pattern
 
 LETTERS = "aabAkKiI%_\\ \n@`[{\0ßü€😀\N{KELVIN SIGN}İ"
-
-pytestmark = pytest.mark.usefixtures("with_page_loops")
 
 
 @pytest.fixture(params=["machine code", "Python"])
@@ -112,14 +109,13 @@ def test_the_pages_of_a_dictionary_are_decoded(form, monkeypatch):
         dictionary.StoredDictionary(stored).whole()
 
 
-def test_a_malformed_page_has_the_same_outcome_as_in_numpy(monkeypatch, compiled):
+def test_a_malformed_page_has_the_same_outcome_as_in_the_plain_decoder(monkeypatch):
     monkeypatch.setattr(string_runs, "run", in_python)
     rng, refused = Random(3), 0
 
-    def outcome(library):
-        monkeypatch.setattr(page_loops, "LIBRARY", library)
+    def outcome(decode):
         try:
-            return page_runs.decode_pages([framed(bytes(payload))], [9], pa.string(), "page")
+            return decode(framed(bytes(payload)))
         except AlderError as error:
             return error.reason
 
@@ -127,8 +123,8 @@ def test_a_malformed_page_has_the_same_outcome_as_in_numpy(monkeypatch, compiled
         whole = encode_values(page_values(rng, 9))
         payload = bytearray(whole[: rng.choice([5, 6, 8, 20, None, None, None])])
         payload[rng.randrange(min(len(payload), 27))] = rng.choice([0, 1, 2, 3, 4, 9, 200, 255])
-        found = outcome(compiled)
-        assert found == outcome(Library()), payload
+        found = outcome(lambda page: page_runs.decode_pages([page], [9], pa.string(), "page"))
+        assert found == outcome(lambda page: plainly_decoded(page, pa.string(), 9)), payload
         refused += not isinstance(found, pa.Array)
     assert refused > volume.cases(150)
 

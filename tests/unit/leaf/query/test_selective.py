@@ -14,7 +14,6 @@ from shard_model import put, seal_now
 
 from alder_common.engine.prepared_connection import PreparedConnection
 from leaf.compiled import page_loops
-from leaf.compiled.library import Library
 from leaf.engine import duckdb_pool
 from leaf.format.hashing import hash_value, hash_values
 from leaf.query import operators, selective
@@ -53,7 +52,7 @@ def document(rng, n, part):
 
 
 @pytest.fixture(autouse=True)
-def loaded(monkeypatch, with_page_loops):
+def routes_of_large_collections(monkeypatch):
     monkeypatch.setattr("alder_common.fragments.physical_plan.TOP_N_ROWS_MIN", 0)
     monkeypatch.setattr("alder_common.fragments.physical_plan.SEARCHED_ROWS_MIN", 0)
 
@@ -85,7 +84,7 @@ def statement(rng, rows):
     return f"select {columns} from c where {where} {ending}", where
 
 
-def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
+def test_generated_searches_equal_a_scan_and_a_search_of_each_segment(asked, monkeypatch):
     rng, searches = random.Random(2), calls_of(monkeypatch, selective.Search, "note_work")
     count = volume.cases(150)
     for _ in range(count):
@@ -95,7 +94,7 @@ def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
         assert order(asked.ask(sql, at)) == expected, sql
         assert order(asked.ask(sql, at, point_lookup=False)) == expected, sql
         with monkeypatch.context() as patch:
-            patch.setattr(page_loops, "LIBRARY", Library())
+            patch.setattr(selective, "is_equality", lambda _: False)
             assert order(asked.ask(sql, at)) == expected, sql
         matches = asked.ask(f"select n from c where {where}", at, **SCAN)
         assert asked.ask(f"select count(*) from c where {where}", at) == [(len(matches),)], where

@@ -130,7 +130,6 @@ def test_a_query_sends_its_requests_in_few_waves(
         assert asked.scan.storage_bytes == sum(one.end - one.begin for one in waves)
 
 
-@pytest.mark.usefixtures("with_page_loops")
 def test_lists_of_all_segments_are_requested_together(tmp_path, monkeypatch):
     monkeypatch.setattr("alder_common.fragments.physical_plan.SEARCHED_ROWS_MIN", 0)
     monkeypatch.setattr("leaf.segment.member_choice.TEXT_BYTES_MIN", 1)

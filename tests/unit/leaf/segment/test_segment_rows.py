@@ -15,7 +15,6 @@ from leaf.segment import page_reader
 from leaf.segment.raw_blocks import fetch
 from leaf.segment.segment_rows import SegmentRows
 
-pytestmark = pytest.mark.usefixtures("with_page_loops")
 SIZES = [30_000, 50, 9_000]
 NAME = "json:items"
 

@@ -285,7 +285,6 @@ def test_a_damaged_member_is_reported(segments, rows, page):
     assert caught.value.reason is Reason.CORRUPT
 
 
-@pytest.mark.usefixtures("with_page_loops")
 @pytest.mark.parametrize("name", [f"int:{E}.qty", "list:f", "json:f"])
 @pytest.mark.parametrize("page", [b"\x04" * 20, framed(b"\0\0\0\0\x0a\x09")])
 def test_damage_is_reported_for_the_candidates_of_a_search(segments, name, page):
@@ -300,7 +299,6 @@ def test_damage_is_reported_for_the_candidates_of_a_search(segments, name, page)
     assert caught.value.reason is Reason.CORRUPT
 
 
-@pytest.mark.usefixtures("with_page_loops")
 def test_few_members_are_read_on_the_event_loop_and_too_many_by_a_scan(segments, monkeypatch):
     found = [(segments.sealed(carts(10)), np.arange(10))]
     lists = StructLists(MemberColumn("list", "f", (("q", MemberColumn("int", f"{E}.qty")),)))

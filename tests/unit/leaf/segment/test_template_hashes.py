@@ -20,15 +20,9 @@ from leaf.segment.builder import seal
 from leaf.segment.files import SegmentFiles
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.mapped_rows import MappedRows, mapped_tables
-from tailer.decode.json.scanner import LIBRARY
 from tailer.rows.factory import builder_of
 from tailer.settings import TailerSettings
 from tailer.sources.model import RawBatch
-
-
-@pytest.fixture(autouse=True, scope="module")
-def _with_loops():
-    LIBRARY.load()
 
 
 def table_of(documents, types=None, **collection):

@@ -1,7 +1,5 @@
 """The compiled loops give the reference decoder's results, and leave it only rare documents."""
 
-import subprocess
-import sys
 from random import Random
 from unittest import mock
 
@@ -11,11 +9,9 @@ import pytest
 import volume
 from decode_model import check
 
-from alder_common.compiled import compiler, library
 from bench.generators import json_kinds
 from tailer.decode import DecodeLimits, JsonDecoder
-from tailer.decode.json import decoder as decoding
-from tailer.decode.json import scanner, source
+from tailer.decode.json import scanner
 from tailer.decode.json.strict_parser import StrictParser
 
 CHECK = StrictParser.check
@@ -95,48 +91,3 @@ def test_paths_beyond_the_limit_need_no_reference():
     decoded, parsed = parsed_by_reference(decoder, batch)
     assert (decoded.overflow, parsed) == (True, batch[1:])
     assert decoded.batch.to_pylist() == [{"int:a": 1}]
-
-
-def test_the_loops_are_loaded_after_enough_input(monkeypatch):
-    unloaded = mock.Mock(functions={})
-    monkeypatch.setattr(decoding, "LIBRARY", unloaded)
-    monkeypatch.setattr(JsonDecoder, "_slow_bytes", 0)
-    batch = [b'{"a":"%b"}' % (b"x" * (decoding.LOAD_BYTES_MIN // 2))]
-    for calls in 0, 1:
-        check(JsonDecoder().decode(binary(batch)), batch)
-        assert unloaded.load_if_compiled.call_count == calls
-
-
-def test_the_shipped_bitcode_is_that_of_the_source(monkeypatch):
-    assert compiler.shipped_module(source), "run `make loops`"
-    monkeypatch.setattr(library, "source_digest", lambda _: b"another source")
-    assert compiler.shipped_module(source) is None
-
-
-def test_a_new_machine_needs_no_numba():
-    code = (
-        "import sys; from alder_common.compiled import compiler; "
-        "from tailer.decode.json import source; "
-        "assert compiler.object_code(source, ('', '')) and 'numba' not in sys.modules"
-    )
-    subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
-
-
-def test_installed_loops_need_no_cache_and_no_compiler(tmp_path, monkeypatch):
-    own = library.Library(source)
-    code = own.cache_path().read_bytes()
-    (tmp_path / own.file_name(library.ANY_PROCESSOR)).write_bytes(code)
-    monkeypatch.setattr(library, "INSTALLED", tmp_path)
-    monkeypatch.setattr(library, "_is_private", lambda _: False)
-    monkeypatch.delattr(subprocess, "run")
-    own.load()
-    assert own.functions.keys() == scanner.LIBRARY.functions.keys()
-
-
-def test_a_few_documents_need_no_llvm():
-    code = (
-        "import sys, threading, pyarrow; from tailer.decode import JsonDecoder; "
-        "JsonDecoder().decode(pyarrow.array(['{}'])); "
-        "assert threading.active_count() == 1 and 'llvmlite.binding' not in sys.modules"
-    )
-    subprocess.run([sys.executable, "-c", code], check=True, timeout=60)

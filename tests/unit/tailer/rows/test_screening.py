@@ -11,7 +11,6 @@ import volume
 from alder.catalog.model import Collection, CollectionSettings
 from alder.conversion import log_records
 from tailer.decode import DecodeLimits
-from tailer.decode.json.scanner import LIBRARY
 from tailer.rows import screening
 from tailer.rows.screening import Screen
 from tailer.rows.trial import Trials
@@ -31,14 +30,9 @@ USUAL_VERSIONS += ["2026-02-28 10:00:00", "1999-08-31T00:00:00.123456789-05:30"]
 ODD_VERSIONS = [None, True, 1.5, "", "x", "1 ", [1], {}, 2**63, -(2**63), str(2**63), "9" * 19]
 
 
-@pytest.fixture(
-    params=["compiled", "orjson", pytest.param("bounds checks", marks=pytest.mark.slow)]
-)
+@pytest.fixture(params=["compiled", pytest.param("bounds checks", marks=pytest.mark.slow)])
 def screen_of(request, monkeypatch):
-    LIBRARY.load()
-    if request.param == "orjson":
-        monkeypatch.setattr(Screen, "is_compiled", False)
-    elif request.param == "bounds checks":
+    if request.param == "bounds checks":
         monkeypatch.setattr(screening, "run", json_fuzzing.run_with_bounds_checks)
     return lambda collection, limits=LIMITS: Screen(collection, limits)
 
@@ -97,6 +91,11 @@ def test_deletions_and_truncated_records(screen_of) -> None:
     reasons = Trials(TailerSettings()).rejected(Collection("t", 1, "a"), records, [1, 2, 3])
     assert [reasons[1], reasons[2]] == ["the key of a delete is not valid UTF-8", "empty record"]
     assert "99 bytes" in reasons[3]
+
+
+def test_all_records_are_doubtful_if_a_path_is_too_long_for_the_loop() -> None:
+    collection = Collection("t", 1, ".".join("a" * 70))
+    assert Screen(collection, LIMITS).doubtful([b'{"a":1}', b"{}"]) == [0, 1]
 
 
 def test_a_transformation_may_supply_the_key() -> None:
