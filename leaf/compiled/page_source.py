@@ -423,7 +423,7 @@ def decode_numbers(
     """Decodes pages that follow each other in ``data``, from row ``first`` on. Counts the nulls.
 
     The first four arrays are the same memory, and so are ``numbers`` and ``floats``, which have
-    room for one page. ``counts`` has the rows of each page, which must begin at a multiple of 8.
+    room for one page. ``counts`` has the rows of each page. ``bitmap`` has a spare byte.
     """
     begin, nulls = np.int64(0), np.int64(0)
     for page in range(pages):
@@ -444,12 +444,18 @@ def decode_numbers(
             if form == FLOATS:
                 for index in range(count):
                     floats[index] = numbers[index] / scale
+        # A page may begin within a byte of the bitmap, whose lower bits belong to the last page.
+        shift = first & 7
+        bits = np.int64(bitmap[first >> 3]) & (1 << shift) - 1
         for byte in range(rows + 7 >> 3):
             own = 255 if count == rows else data[begin + 5 + byte] if count else 0
-            bitmap[(first >> 3) + byte] = own
+            bits |= np.int64(own) << shift
+            bitmap[(first >> 3) + byte] = bits & 255
+            bits >>= 8
+        bitmap[(first >> 3) + (rows + 7 >> 3)] = bits
         nulls += rows - count
         for row in range(rows - 1 if count < rows else -1, -1, -1):
-            bit = np.int64(bitmap[(first + row) >> 3] >> (row & 7) & 1)
+            bit = np.int64(bitmap[(first + row) >> 3] >> ((first + row) & 7) & 1)
             count -= bit
             numbers[row] = numbers[count] * bit
         if item_bytes == 8:

@@ -14,19 +14,19 @@ from leaf.compiled import frame_source, index_source, page_source, string_source
 
 Pointer = Any
 BLOCK_BYTES: Final = 64
-WITHOUT_CASE: Final = 0xDF
+_WITHOUT_CASE: Final = 0xDF
 """The bits that both cases of an ASCII letter share."""
-LEAD_BYTE_MIN: Final = 0xC0
+_LEAD_BYTE_MIN: Final = 0xC0
 """From this value on, a byte of UTF-8 begins a character that is not ASCII."""
 STRIPES: Final = 64
 STRIPE_BYTES: Final = 64
 WORD_BITS: Final = 6
 """A word sets this many bits in one stripe of a word filter."""
-WITH_CASE_BITS: Final = np.uint64(0x2020202020202020)
+_WITH_CASE_BITS: Final = np.uint64(0x2020202020202020)
 _HIGH_BITS: Final = np.uint64(0x8080808080808080)
-MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
-_INDEXES: Final = ("uint8", "uint16", "int32")
-_VALUES: Final = ("int8", "int16", "int32", "int64", "float64")
+_MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
+INDEXES: Final = ("uint8", "uint16", "int32")
+INTEGERS: Final = ("int8", "int16", "int32", "int64")
 
 
 def count(totals: Pointer, groups: Pointer, rows: int, size: int) -> int:
@@ -130,7 +130,7 @@ def number(
     for row in range(rows):
         key = keys[row]
         mixed = np.uint64(key) * np.uint64(seed)
-        mixed = (mixed ^ (mixed >> np.uint64(32))) * MIXER
+        mixed = (mixed ^ (mixed >> np.uint64(32))) * _MIXER
         slot = np.int64(mixed >> np.uint64(64 - bits))
         while slots[slot] and keys[slots[slot] - 1] != key:
             slot = (slot + 1) & last
@@ -148,7 +148,7 @@ def hash_strings(hashes: Pointer, data: Pointer, offsets: Pointer, rows: int, si
         at, end = np.int64(offsets[row]), np.int64(offsets[row + 1])
         if not 0 <= at <= end <= size:
             return -1
-        mixed = np.uint64(end - at) * MIXER
+        mixed = np.uint64(end - at) * _MIXER
         while at < end:
             word = np.uint64(0)
             if at + 8 <= end:
@@ -157,8 +157,8 @@ def hash_strings(hashes: Pointer, data: Pointer, offsets: Pointer, rows: int, si
             else:
                 for byte in range(end - at):
                     word |= np.uint64(data[at + byte]) << np.uint64(8 * byte)
-            mixed = (mixed ^ word) * MIXER
-            mixed = (mixed ^ (mixed >> np.uint64(32))) * MIXER
+            mixed = (mixed ^ word) * _MIXER
+            mixed = (mixed ^ (mixed >> np.uint64(32))) * _MIXER
             at += 8
         hashes[row] = mixed
     return 0
@@ -198,18 +198,18 @@ def find_bytes(
             at = block + step
             differs = np.uint8(data[at] ^ first) | np.uint8(data[at + near] ^ second)
             differs = np.uint8(differs | np.uint8(data[at + far] ^ third))
-            lowest = min(lowest, np.uint8(differs & WITHOUT_CASE))
+            lowest = min(lowest, np.uint8(differs & _WITHOUT_CASE))
             highest = max(highest, data[at])
-        if lowest and highest < LEAD_BYTE_MIN:
+        if lowest and highest < _LEAD_BYTE_MIN:
             continue
         for at in range(block, block + BLOCK_BYTES):
-            if data[at] >= LEAD_BYTE_MIN:
+            if data[at] >= _LEAD_BYTE_MIN:
                 found = pairs[np.int64(data[at]) << 8 | data[at + 1]] != 0
             elif lowest:
                 continue
             else:
                 others = (data[at + near] ^ second) | (data[at + far] ^ third)
-                found = ((data[at] ^ first) | others) & WITHOUT_CASE == 0
+                found = ((data[at] ^ first) | others) & _WITHOUT_CASE == 0
             if found:
                 while row < rows - 1 and offsets[row + 1] <= at:
                     row += 1
@@ -255,13 +255,13 @@ def hash_words(
             first |= np.uint64(data[begin + byte]) << np.uint64(8 * byte)
             last |= np.uint64(data[later + byte]) << np.uint64(8 * byte)
         beyond = np.uint64(64 - 8 * min(int(end - begin), 8))
-        first, last = (first | WITH_CASE_BITS) << beyond, (last | WITH_CASE_BITS) << beyond
+        first, last = (first | _WITH_CASE_BITS) << beyond, (last | _WITH_CASE_BITS) << beyond
         every = first | last
         for at in range(begin + 8, later):
             every |= np.uint64(data[at])
         is_foreign[word] = every & _HIGH_BITS != 0
-        mixed = (first ^ (first >> np.uint64(32)) ^ np.uint64(end - begin)) * MIXER + last
-        mixed = (mixed ^ (mixed >> np.uint64(32))) * MIXER
+        mixed = (first ^ (first >> np.uint64(32)) ^ np.uint64(end - begin)) * _MIXER + last
+        mixed = (mixed ^ (mixed >> np.uint64(32))) * _MIXER
         hashes[word] = mixed ^ (mixed >> np.uint64(32))
     return 0
 
@@ -283,8 +283,8 @@ def set_word_bits(filters: Pointer, blocks: Pointer, hashes: Pointer, words: int
 
 _REDUCED: Final = [
     ("float64" if value == "float64" else "int64", index, value)
-    for index in _INDEXES[1:]
-    for value in _VALUES
+    for index in INDEXES[1:]
+    for value in (*INTEGERS, "float64")
 ]
 USES_VECTORS: Final = True
 _MODULES: Final = frame_source, index_source, page_source, string_source
@@ -293,13 +293,13 @@ HELPERS: Final = [helper for module in _MODULES for helper in module.HELPERS]
 PAGE_LOOPS: Final = {loop: types for one in _MODULES for loop, types in one.POINTER_TYPES.items()}
 """The loops over stored blocks, each of which is compiled for one set of types."""
 POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
-    count: [("int64", index) for index in _INDEXES],
-    mark: [("uint8", index) for index in _INDEXES],
+    count: [("int64", index) for index in INDEXES],
+    mark: [("uint8", index) for index in INDEXES],
     add: _REDUCED,
     minimum: _REDUCED,
     maximum: _REDUCED,
     count_in_rows: [("int64", "uint8")],
-    look_up_flags: [("uint8", "uint8", value) for value in _VALUES[:-1]],
+    look_up_flags: [("uint8", "uint8", value) for value in INTEGERS],
     number: [("int32", "int32", "int32", "uint64")],
     hash_strings: [("uint64", "uint8", "int32")],
     strings_differ: [("uint8", "int32", "int32")],
@@ -307,7 +307,7 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     find_words: [("int32", "int64", "int64", "uint8", "uint8")],
     hash_words: [("uint64", "uint8", "int32", "uint8")],
     set_word_bits: [("uint8", "int32", "uint64")],
-    take: [(value, value, index) for value in _INDEXES for index in _INDEXES],
+    take: [(value, value, index) for value in INDEXES for index in INDEXES],
     **{loop: [types] for loop, types in PAGE_LOOPS.items()},
 }
 """The element types of the pointers for which each loop is compiled."""

@@ -244,9 +244,7 @@ class StoredDictionary:
         if self._first.type == pa.string():
             with suppress(Malformed, ValueError):  # The code below reports any damage.
                 return _strings(stored, sizes)
-        is_one = len(stored) == 1
-        payloads = [memoryview(unframed(stored[0], what))] if is_one else all_unframed(stored, what)
-        found = [_untagged(payload, what) for payload in payloads]
+        found = [_untagged(payload, what) for payload in all_unframed(stored, what)]
         for page, terms, size in zip(pages, found, sizes, strict=True):
             if len(terms) != size or terms.type != self._first.type:
                 raise corrupt(f"{what} can't be decoded: page {page} does not belong to it")

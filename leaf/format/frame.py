@@ -124,29 +124,7 @@ def all_unframed(blocks: Sequence[bytes], what: str) -> list[memoryview]:
             together = Frames(blocks)
             contents = together.contents().data
             return [contents[begin:end] for begin, end in pairwise([0, *together.ends])]
-    bodies, sizes = [memoryview(data)[_HEADER.size :] for data in blocks], []
-    try:
-        for data, body in zip(blocks, bodies, strict=True):
-            check_frame(data, what)
-            sizes.append(payload_bytes(data))
-            if sizes[-1] != len(body) and sizes[-1] != zstandard.frame_content_size(body):
-                raise corrupt(f"{what} can't be decompressed: its size does not match its header")
-        compressed = [at for at, body in enumerate(bodies) if len(body) != sizes[at]]
-        if not compressed:
-            return bodies
-        # Concatenated zstd frames decompress to their concatenated contents.
-        frames = b"".join([bodies[at] for at in compressed])
-        total = sum(sizes[at] for at in compressed)
-        payloads = memoryview(_ZSTD.decompress(frames, total)).cast("B")
-    except MemoryError:
-        raise  # It may be an ArrowException too, but is no sign of damage.
-    except (zstandard.ZstdError, pa.ArrowException, OSError) as error:
-        raise corrupt(f"{what} can't be decompressed: {error}") from error
-    begin = 0
-    for at in compressed:
-        bodies[at] = payloads[begin : begin + sizes[at]]
-        begin += sizes[at]
-    return bodies
+    return [memoryview(unframed(data, what)) for data in blocks]
 
 
 def check_frame(data: bytes, what: str) -> None:

@@ -1,14 +1,15 @@
 """Decodes many pages of a column into one array.
 
 A page decodes in a few microseconds, which is no more than a call to numpy costs, and every call
-hands the interpreter lock to another thread. So many pages are decompressed by one call. A compiled
-loop decodes them; without it, neighbouring pages with one layout are the rows of a matrix.
+hands the interpreter lock to another thread. So many pages are decompressed by one call. Compiled
+loops decode their numbers and strings.
 """
 
-from collections.abc import Iterator, Sequence
+from array import array
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import groupby, pairwise
+from itertools import accumulate, pairwise
 from typing import Final
 
 import numpy as np
@@ -18,11 +19,10 @@ from numpy.typing import NDArray
 from alder_common.arrays.buffers import offsets_buffer
 from leaf.compiled.page_loops import Malformed, integers, run
 from leaf.compiled.page_source import FLOATS, INTEGERS, decode_numbers
-from leaf.format.floats import FLOAT_BYTES, scale_of
 from leaf.format.frame import Frames, all_unframed
-from leaf.format.integers import HEADER as INTEGER_HEADER
-from leaf.format.integers import integer_header
 from leaf.format.pages import (
+    ALL,
+    HEADER,
     VALUES_MAX,
     decode_present,
     decode_values,
@@ -38,9 +38,10 @@ _PAGES_AT_ONCE: Final = 32
 """So many pages stay in the processor's cache between decompressing and decoding them."""
 _DECIMAL_BYTES: Final = 16
 _IPC_END_BYTES: Final = 8
-_ALL_BITS: Final = (1 << 64) - 1
 _NO_VALUES: Final = memoryview(b"")
 Mask = NDArray[np.bool_]
+_Run = tuple[NDArray[np.uint8], array[int], Sequence[int]]
+"""The contents of some pages, where each of them ends, and their row counts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +62,10 @@ def decode_pages(
     wide enough for them. The slots of nulls hold zeros. ``what`` names the pages in error messages.
     Raises AlderError: CORRUPT, or UNSUPPORTED for an unknown format version.
     """
-    if is_compiled(kind) and not any(count & 7 for count in rows[:-1]):
+    if is_compiled(kind):
         with suppress(Malformed), decoding(what):
-            return _numbers(pages, rows, kind)
+            opened = ((one.contents(), one.ends, counts) for one, counts in _runs(pages, rows))
+            return _numbers(opened, rows, kind)
     if is_text(kind):
         with suppress(Malformed), decoding(what):
             runs = list(_runs(pages, rows))
@@ -108,14 +110,13 @@ def _payloads(pages: Sequence[bytes | None], what: str) -> list[memoryview | Non
     return [None if page is None else next(stored) for page in pages]
 
 
-def _numbers(pages: Sequence[bytes | None], rows: Sequence[int], kind: pa.DataType) -> pa.Array:
+def _numbers(runs: Iterable[_Run], rows: Sequence[int], kind: pa.DataType) -> pa.Array:
     """Decodes numbers by the compiled loop. Raises Malformed."""
     total, form = sum(rows), INTEGERS if is_integral(kind) else FLOATS
-    values, bitmap = np.empty(total * kind.byte_width, np.uint8), np.empty(total + 7 >> 3, np.uint8)
+    values, bitmap = np.empty(total * kind.byte_width, np.uint8), np.empty(total // 8 + 2, np.uint8)
     spare, first, nulls = np.empty(max(rows) + 1, np.int64), 0, 0
-    for frames, counts in _runs(pages, rows):
-        stored = frames.contents(), frames.ends, integers(counts)
-        arrays = *[values] * 4, bitmap, spare, spare, *stored
+    for data, ends, counts in runs:
+        arrays = *[values] * 4, bitmap, spare, spare, data, ends, integers(counts)
         nulls += run(decode_numbers, *arrays, len(counts), first, form, kind.byte_width)
         first += sum(counts)
     buffers = [pa.py_buffer(bitmap) if nulls else None, pa.py_buffer(values)]
@@ -128,9 +129,13 @@ def _numbers(pages: Sequence[bytes | None], rows: Sequence[int], kind: pa.DataTy
 def _decoded(
     payloads: Sequence[memoryview | None], rows: Sequence[int], kind: pa.DataType
 ) -> pa.Array:
-    is_decimal, is_list = pa.types.is_decimal64(kind), pa.types.is_list(kind)
-    is_number = is_integral(kind) or is_decimal or pa.types.is_float64(kind)
-    if not (is_number or is_text(kind) or is_list):
+    if is_compiled(kind) and _NO_VALUES not in payloads:  # The loop would take that for nulls.
+        contents = [payload or b"" for payload in payloads]
+        data = np.frombuffer(b"".join(contents), np.uint8)
+        with suppress(Malformed):
+            return _numbers([(data, integers(accumulate(map(len, contents))), rows)], rows, kind)
+    is_list = pa.types.is_list(kind)
+    if not (is_list or is_text(kind) or pa.types.is_decimal64(kind)):
         return _one_by_one(payloads, rows, kind)
     parsed = [_parsed(payload, count) for payload, count in zip(payloads, rows, strict=True)]
     present = _presence(parsed)
@@ -143,13 +148,10 @@ def _decoded(
     elif is_text(kind):
         lengths, data = _strings(filled)
         buffers = [offsets_buffer(_spread(lengths, present), len(data)), pa.py_buffer(data)]
-    elif is_decimal:
-        buffers = [pa.py_buffer(_spread(_decimals(filled, kind), present))]
     else:
-        numbers = _integers(filled, kind.bit_width) if is_integral(kind) else _floats(filled)
-        buffers = [pa.py_buffer(_spread(numbers, present))]
+        buffers = [pa.py_buffer(_spread(_decimals(filled, kind), present))]
     values = pa.Array.from_buffers(kind, sum(rows), [bitmap, *buffers], children=children)
-    if is_text(kind) or pa.types.is_time64(kind):
+    if is_text(kind):
         values.validate(full=True)
     return values
 
@@ -206,8 +208,9 @@ def _lists(pages: Sequence[_Page], kind: pa.DataType) -> tuple[NDArray[np.intege
         return np.empty(0, np.int64), pa.array([], kind)
     ends = [4 + int.from_bytes(page.body[:4], "big") for page in pages]
     parts = list(zip(pages, ends, strict=True))
-    stored = [_Page(page.body[4:end], page.count, None) for page, end in parts]
-    lengths = _integers(stored, 64).view(np.int64)
+    # With a header, the lengths of a page's lists are a page of integers.
+    stored = [memoryview(HEADER.pack(ALL, page.count) + page.body[4:end]) for page, end in parts]
+    lengths = np.asarray(_decoded(stored, [page.count for page in pages], pa.int64()))
     counts = np.add.reduceat(lengths, np.cumsum([0, *(page.count for page in pages[:-1])]))
     if counts.min() < 0 or counts.max() > VALUES_MAX:
         raise ValueError("a page has an invalid number of list elements")
@@ -232,57 +235,3 @@ def _decimals(pages: Sequence[_Page], kind: pa.DataType) -> NDArray[np.integer]:
             envelope, stored = own if bytes(opened) == bytes(stored) else None, opened
         parts.append(np.frombuffer(stored, "<i8", 2 * page.count)[::2])
     return np.concatenate(parts)
-
-
-def _floats(pages: Sequence[_Page]) -> NDArray[np.integer]:
-    """The bits of all floats."""
-    values = np.empty(sum(page.count for page in pages), dtype="<u8")
-    begin = 0
-    for (count, scale), same in groupby(pages, lambda p: (p.count, scale_of(p.body, p.count))):
-        bodies = [page.body for page in same]
-        own = values[begin : begin + count * len(bodies)]
-        if scale:
-            digits = _integers([_Page(body[1:], count, None) for body in bodies], 64)
-            np.divide(digits.view(np.int64), scale, out=own.view(np.float64))
-        else:
-            _fill_from_planes(own.reshape(-1, count), 0, b"".join(bodies), FLOAT_BYTES)
-        begin += len(own)
-    return values
-
-
-def _integers(pages: Sequence[_Page], bits: int) -> NDArray[np.integer]:
-    """All integers, as unsigned ones: sums that wrap around still end at the stored values."""
-    values = np.empty(sum(page.count for page in pages), dtype=f"<u{bits // 8}")
-    headers = [(page, *integer_header(page.body, page.count)) for page in pages]
-    begin = 0
-    for (count, stepped, width), same in groupby(headers, lambda h: (h[0].count, h[1], h[4])):
-        alike = list(same)
-        matrix = values[begin : begin + count * len(alike)].reshape(len(alike), count)
-        begin += matrix.size
-        stored = b"".join([page.body[INTEGER_HEADER.size :] for page, *_ in alike])
-        numbers = [(base & _ALL_BITS, first & _ALL_BITS) for _, _, base, first, _ in alike]
-        bases, firsts = np.asarray(numbers, dtype=np.uint64).astype(values.dtype).T
-        rest = matrix[:, int(stepped) :]
-        if width == 0:
-            rest[:] = bases[:, None]
-        elif width <= 2:
-            differences = np.frombuffer(stored, f"<u{width}").reshape(rest.shape)
-            np.add(differences, bases[:, None], out=rest, casting="unsafe")
-        else:
-            _fill_from_planes(matrix, int(stepped), stored, width)
-            rest += bases[:, None]
-        if stepped:
-            matrix[:, 0] = firsts
-            np.cumsum(matrix, axis=1, dtype=values.dtype, out=matrix)
-    return values
-
-
-def _fill_from_planes(matrix: NDArray[np.integer], first: int, stored: bytes, width: int) -> None:
-    """Fills each row of a matrix, from column ``first`` on, with the byte planes of one page."""
-    pages, count = matrix.shape
-    planes = np.frombuffer(stored, np.uint8).reshape(pages, width, count - first)
-    if width < matrix.itemsize:
-        matrix[:] = 0
-    target = matrix.view(np.uint8).reshape(pages, count, matrix.itemsize)
-    for plane in range(min(width, matrix.itemsize)):
-        target[:, first:, plane] = planes[:, plane]

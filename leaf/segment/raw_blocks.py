@@ -14,7 +14,7 @@ from leaf.compiled import page_source
 from leaf.compiled.page_loops import integers
 from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS
 from leaf.format.dictionary import TERMS_PER_PAGE
-from leaf.format.frame import all_unframed, unframed
+from leaf.format.frame import all_unframed
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import (
     HASH_PAGE,
@@ -44,7 +44,6 @@ _BLOCK_MASK: Final = (1 << BLOCK_BITS) - 1
 _PAGE_MASK: Final = (1 << PAGE_BITS) - 1
 _NO_PART: Final = NO_BLOCK >> PAGE_BITS
 _FEW: Final = 64
-_TOGETHER_MIN: Final = 8
 _ENTRY_BYTES: Final = 300
 
 
@@ -173,8 +172,4 @@ def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes
 def _payloads(blocks: Sequence[tuple[RawColumn, bytes]]) -> Iterator[bytes]:
     """Decompresses a column's blocks together, because each call hands over the GIL."""
     for column, same in groupby(blocks, itemgetter(0)):
-        own = [data for _, data in same]
-        if len(own) < _TOGETHER_MIN:
-            yield from (unframed(data, column.what) for data in own)
-        else:
-            yield from map(bytes, all_unframed(own, column.what))
+        yield from map(bytes, all_unframed([data for _, data in same], column.what))

@@ -1,6 +1,6 @@
 """The reference decoder, which defines the columns of each document in plain Python.
 
-It decodes the documents that the compiled loops leave, and all of them until the loops are loaded.
+It decodes the documents that the compiled loops leave.
 Only it adds paths to the key tree, repairs documents, and says why one is rejected.
 
 No value is coerced: "5" stays a string, 1.0 stays a float, and a number that fits no numeric type

@@ -1,4 +1,4 @@
-"""The compiled loops give numpy's results, and stay within their arrays."""
+"""The compiled loops give the results of plain Python, and stay within their arrays."""
 
 import re
 
@@ -11,15 +11,13 @@ from leaf.compiled import loops
 from leaf.compiled.library import LIBRARY
 
 
-@pytest.fixture(params=["machine code", "Python", "numpy"])
+@pytest.fixture(params=["machine code", "Python"])
 def way(request, monkeypatch):
     """As Python, a loop gets the arrays themselves, so numpy checks every index."""
     if request.param == "Python":
         monkeypatch.setattr(LIBRARY, "functions", {key: key[0] for key in LIBRARY.functions})
         monkeypatch.setattr(loops, "_address", np.ravel)
-    elif request.param == "numpy":
-        monkeypatch.setattr(LIBRARY, "functions", {})
-    monkeypatch.setattr(loops, "ROWS_MIN", 1)
+    monkeypatch.setattr(loops, "_ENCODED_ROWS_MIN", 1)
     with np.errstate(over="ignore"):
         yield
 
@@ -80,26 +78,38 @@ def test_values_are_encoded_as_arrow_does(way, seed):
         assert loops.dictionary_encode(values).equals(values.dictionary_encode())
 
 
-def test_words_are_hashed_and_filtered_alike_in_every_way(way, monkeypatch):
+def stored_hash(word):
+    """The hash that word filters have always stored."""
+    factor, mask, size = 0x9E3779B97F4A7C15, (1 << 64) - 1, min(len(word), 8)
+    first, last = (
+        int.from_bytes(bytes(byte | 0x20 for byte in part), "little") << 64 - 8 * size
+        for part in (word[:size], word[-size:])
+    )
+    mixed = (first ^ first >> 32 ^ len(word)) * factor + last & mask
+    mixed = (mixed ^ mixed >> 32) * factor & mask
+    return mixed ^ mixed >> 32
+
+
+def test_words_are_hashed_and_filtered_as_in_stored_segments(way):
     draw, pieces = np.random.default_rng(1), ["a", "Z9", "é", " ", "-_", "abcdefg"]
     texts = ["".join(draw.choice(pieces, n % 9)) for n in range(200)]
     offsets, data = padded(pa.array(texts))
-
-    def results():
-        found, filters = loops.hash_words(offsets, data), np.zeros((3, 64, 64), np.uint8)
-        loops.set_word_bits(filters, found[2], (found[2] % 3).astype(np.int32))
-        with pytest.raises(IndexError):
-            loops.set_word_bits(filters, found[2][:1], np.asarray([3], np.int32))
-        return [one.tolist() for one in (*found, filters)]
-
-    edges, firsts, _, flags, _ = found = results()
+    edges, firsts, hashes, flags = loops.hash_words(offsets, data)
     words = [re.findall("[^ _-]+", text) for text in texts]
     assert np.diff(firsts).tolist() == list(map(len, words))
     every = [word for own in words for word in own]
     assert [bytes(data[slice(*pair)]).decode() for pair in np.reshape(edges, (-1, 2))] == every
-    assert flags == [not word.isascii() for word in every]
-    monkeypatch.setattr(LIBRARY, "functions", {})
-    assert found == results()
+    assert flags.tolist() == [not word.isascii() for word in every]
+    assert hashes.tolist() == [stored_hash(word.encode()) for word in every]
+
+    filters, expected = np.zeros((2, 3, 64, 64), np.uint8)
+    loops.set_word_bits(filters, hashes, (hashes % 3).astype(np.int32))
+    for word_hash in hashes.tolist():
+        for bit in (word_hash >> 9 * number & 511 for number in range(6)):
+            expected[word_hash % 3, word_hash >> 58, bit // 8] |= 1 << bit % 8
+    assert filters.tolist() == expected.tolist()
+    with pytest.raises(IndexError):
+        loops.set_word_bits(filters, hashes[:1], np.asarray([3], np.int32))
 
 
 @pytest.mark.parametrize("strings", [["ab", "ac", "ab"], ["ab", "a"]])
@@ -110,8 +120,7 @@ def test_strings_with_equal_hashes_stay_distinct(way, monkeypatch, strings):
 
 
 @pytest.mark.parametrize("word", ["q", "query", "q" + "x" * 90])
-def test_strings_with_a_word_or_a_marked_character_are_found(way, monkeypatch, word):
-    monkeypatch.setattr(loops, "_CACHED_BYTES", 50)
+def test_strings_with_a_word_or_a_marked_character_are_found(way, word):
     draw, pairs = np.random.default_rng(2), np.zeros((256, 256), bool)
     pairs[tuple("é".encode())] = True
     ends = [*draw.choice([word, word.upper(), "é", "東", "", ""], 200), word]

@@ -36,7 +36,7 @@ def test_numbers_are_decoded_without_numpy(kind, monkeypatch):
     monkeypatch.delattr(page_runs, "_decoded")
     rng = Random(1)
     for _ in range(volume.cases(60)):
-        rows = [rng.choice([8, 64, 256])] * rng.choice([0, 1, 20]) + [rng.randint(1, 70)]
+        rows = [rng.choice([3, 8, 21, 64, 256])] * rng.choice([0, 1, 20]) + [rng.randint(1, 70)]
         arrays = [page_values(rng, kind, count) for count in rows]
         pages = [
             None

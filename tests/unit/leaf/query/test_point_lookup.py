@@ -298,6 +298,7 @@ def test_pages_are_told_by_shard_and_by_where_they_came_from(tmp_path: Path) -> 
         plan = asker.plan("select word from c where kind = 'a'")
         for lookup in (True, False):
             first = await asker.scans(plan, lookup)
+            await asker.scans(plan, lookup)  # Strings are cached only by their second read.
             again = await asker.scans(plan, lookup)
             assert all(scan.pages_read or scan.pages_cached for scan in first)
             assert [scan.pages_read for scan in again] == [0, 0]

@@ -78,9 +78,20 @@ def test_zone_maps_of_all_conditions_come_before_any_index(ordered: AskedShard) 
     assert count_and_reads(ordered, "word = 'w3' and n > 9000") == (0, 0)
 
 
-def test_no_query_builds_anything_for_later_ones(ordered: AskedShard) -> None:
+@pytest.fixture
+def segment_by_segment(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Searches as if an equality left too many rows to search all segments at once."""
+    monkeypatch.setattr("leaf.query.selective.is_equality", lambda _: False)
+
+
+@pytest.mark.parametrize(("is_at_once", "blocks"), [(True, 3), (False, 2)])
+def test_no_query_builds_anything_for_later_ones(
+    ordered: AskedShard, request: pytest.FixtureRequest, is_at_once: bool, blocks: int
+) -> None:
+    if not is_at_once:
+        request.getfixturevalue("segment_by_segment")
     found = [count_and_reads(ordered, "word = 'w3'") for _ in range(20)]
-    assert found == [(71, 2 * SEGMENTS)] + [(71, 0)] * 19
+    assert found == [(71, blocks * SEGMENTS)] + [(71, 0)] * 19
 
 
 def test_an_equality_reads_only_the_index_of_segments_whose_bounds_allow_it(
@@ -104,6 +115,7 @@ def test_values_are_converted_once_for_all_segments(
     assert len(converted) == 2
 
 
+@pytest.mark.usefixtures("segment_by_segment")
 def test_costly_lookups_run_in_parallel_and_stop_soon_after_a_limit(ordered, monkeypatch):
     monkeypatch.setattr("leaf.query.shard_filter.LARGE_ROWS_MIN", 0)
     monkeypatch.setattr("leaf.query.shard_filter.COSTLY_S", 0)
