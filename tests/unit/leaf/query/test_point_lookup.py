@@ -241,9 +241,11 @@ def test_what_an_engine_must_decide_is_left_to_it(
 
         for where in ["where n > 0", "where f > 0", "where kind like 'c%'", ""]:
             assert await looked_up(f"select n from c {where}")
+        # DuckDB checks the candidates of an index search, and the lookup continues.
+        assert await looked_up("select n from c where kind = 'a' and n > few")
         for sql in [
             "select n from c where kind = 'a' order by f, n limit 100",
-            "select n from c where kind = 'a' and n > few",
+            "select n from c where n > 0 and n > few",
             "select odd from c where kind = 'a'",
             "select n from c where odd = 5",
             "select n from c where regexp_matches(kind, '[bc]')",
