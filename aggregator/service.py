@@ -235,7 +235,7 @@ class Aggregator:
             yield query_pb2.ExecuteResponse(trailer=trailer)
 
     def _opaque_cut(self, run: Run, answer: Answer, user: str) -> str:
-        read_us = run.prepared.plan.now_us if run.prepared else None
+        read_us = run.prepared.bound.now_us if run.prepared else None
         now_us = run.now_us or read_us or self._wall_clock_us()
         return encrypt_cut(answer.reads, run.definitions, now_us, self._follower.snapshot, user)
 
@@ -412,7 +412,7 @@ def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
         finish_us=run.finish_us,
         references=() if run.lent_by else answer.references,
         warnings=() if run.lent_by else answer.warnings,
-        now_us=run.prepared.plan.now_us if run.prepared and not run.lent_by else None,
+        now_us=run.prepared.bound.now_us if run.prepared and not run.lent_by else None,
         inserted=run.inserted,
         parts=answer.parts,
         quarantined={

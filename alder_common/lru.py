@@ -3,7 +3,7 @@
 import threading
 import weakref
 from collections import OrderedDict
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass
 
 from alder_common.telemetry.latency import LATENCIES
@@ -85,6 +85,17 @@ class LruCache[K: Hashable, V]:
                 CACHE_MISSES.cells[self._series + LATENCIES.process] += misses
                 CACHE_HITS.cells[self._series + LATENCIES.process] += hits
         return found
+
+    @property
+    def entries(self) -> Mapping[K, tuple[V, int, int | None]]:
+        """For compiled loops, which keep the interpreter's lock. Their reads count as no use."""
+        return self._entries
+
+    def count_hits(self, hits: int) -> None:
+        """Counts the values that were found in :attr:`entries`."""
+        self._hits += hits
+        if self._series is not None:
+            CACHE_HITS.cells[self._series + LATENCIES.process] += hits
 
     def peek(self, key: K) -> V | None:
         """The cached value or None, without changing the eviction order or the counters."""

@@ -22,6 +22,7 @@ from alder_common.backup.ownership import forgotten_option
 from alder_common.backup.shard_checkpoints import ShardCheckpoints
 from alder_common.cluster.source_history import History, WholeHistory
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
+from alder_common.fragments.lookup_call import LookupCall
 from alder_common.host.machine import machine_if
 from alder_common.interfaces.health import problem_of
 from alder_common.interfaces.tiers import MakeDocumentColumns
@@ -395,6 +396,10 @@ class Leaf:
     def stamp(self, collection_id: int, shards: Sequence[int]) -> Hashable | None:
         """Implements :meth:`alder_common.interfaces.tiers.LeafClient.stamp`."""
         return self._fragments.stamp(collection_id, shards)
+
+    def look_up(self, call: LookupCall) -> FragmentAnswer | None:
+        """Implements :meth:`alder_common.interfaces.tiers.LeafClient.look_up`."""
+        return self._fragments.look_up(call)
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None

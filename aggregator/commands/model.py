@@ -84,7 +84,7 @@ class Answer:
     @classmethod
     def of_query(cls, answered: Answered) -> Answer:
         """Wraps the result and scan statistics of a query."""
-        plan = answered.prepared.plan
+        plan = answered.prepared.outline
         return cls(
             answered.result,
             plan.plan_class,

@@ -69,10 +69,10 @@ class CutSelector:
     lag_sources: Callable[[], LagSources]
     inserts: RecentInserts
     whole_cuts: WholeCuts
-    _newest: LruCache[tuple[str, ...], tuple[list[object], Cut]] = field(
+    _newest: LruCache[tuple[str, ...], tuple[list[object], bytes, Cut]] = field(
         default_factory=partial(LruCache, _CUTS_MAX), init=False
     )
-    """The last cut of some tables. It is selected again only if a leaf in this process changes."""
+    """The last cut of some tables, with the stamps of their leaves and of the server's inserts."""
 
     async def select(
         self, run: Run, collections: Mapping[str, Collection], needs_rows: bool = True
@@ -88,16 +88,18 @@ class CutSelector:
         begin = time.monotonic()
         names, stamps = tuple(collections), self._stamps(run, collections)
         known = self._newest.get(names) if stamps else None
-        inserted = {name: self.inserts.position(one) for name, one in collections.items()}
-        found = known[1] if known and known[0] == stamps else None
-        if found and (found.unindexed or _unindexed(found.positions, inserted)):
-            found = None
+        found, inserts = known[2] if known and known[0] == stamps else None, self.inserts.stamp()
+        if not (known and found and known[1] == inserts):
+            inserted = {name: self.inserts.position(one) for name, one in collections.items()}
+            found = None if found and _unindexed(found.positions, inserted) else found
         count_lookup(Cache.CUTS, found is not None)
-        waits = CommitWaits()
-        while found is None:
-            found = await self._try_select(run, collections, inserted, needs_rows, waits)
-            if found and found.is_final and stamps and len(found.followed_tables()) == len(names):
-                self._newest.put(names, (stamps, found))
+        if found is None:
+            waits = CommitWaits()
+            while found is None:
+                found = await self._try_select(run, collections, inserted, needs_rows, waits)
+            is_lasting = found.is_final and not found.unindexed
+            if is_lasting and stamps and len(found.followed_tables()) == len(names):
+                self._newest.put(names, (stamps, inserts, found))
         if any(collection.has_commits for collection in collections.values()):
             read_at_one_cut(run)
         run.scatter_us += since_us(begin)

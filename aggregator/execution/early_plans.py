@@ -22,7 +22,7 @@ from aggregator.execution.model import Cut, Prepared, Run
 from aggregator.gather.assumed_cut import AssumedCut
 from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.gather.scatter import Scatter
-from aggregator.reads.plan import Plan
+from aggregator.planning.plan_templates import BoundPlan
 from aggregator.reads.shard_keys import has_slots, may_skip_shards, slots_of_plan, with_slots
 from aggregator.statement.table_name import TableName
 from alder.catalog.baseline import KeyForm
@@ -38,7 +38,7 @@ SURVEY_AGE_S_MAX: Final = 2.0
 RECENT_S: Final = 0.025
 """While rows arrive so fast that leaves rarely agree, positions of this age are used as the cut."""
 
-PlanAlone = Callable[[Cut], Awaitable[Plan | None]]
+PlanAlone = Callable[[Cut], Awaitable[BoundPlan | None]]
 """Plans the statement for some schemas; None if that needs the results of other queries."""
 
 
@@ -53,13 +53,13 @@ class Outline:
     prepared: Prepared | None = None
     may_assume: bool = True
 
-    def plan_for(self, at: Cut) -> Plan | None:
+    def plan_for(self, at: Cut) -> BoundPlan | None:
         """The plan, if it was made for the same shards, replicas and schemas as a cut has."""
         if self.prepared is None or self.prepared.at.collections != at.collections:
             return None
         before = self.prepared.at.states
         is_same = all(one.schema is before[key].schema for key, one in at.states.items())
-        return self.prepared.plan if is_same else None
+        return self.prepared.bound if is_same else None
 
 
 @dataclass(eq=False, repr=False)
@@ -179,13 +179,13 @@ class EarlyPlans:
                 return None
         except AlderError:
             return None  # A newer schema may have the missing field.
-        slots = slots_of_plan(planned, collections, states)
+        slots = slots_of_plan(planned.plan, collections, states)
         needed = {
             name: with_slots(one, slots.get(one.collection_id)) for name, one in collections.items()
         }
         # If keys are hashed as text, a number skips shards only if they are known to lack strings.
         hashes_text = any(one.key_form is not KeyForm.NORMAL for one in whole)
-        gains = hashes_text and slots != slots_of_plan(planned, collections, states, True)
+        gains = hashes_text and slots != slots_of_plan(planned.plan, collections, states, True)
         return Outline(needed, Prepared(planned, at), not gains)
 
     async def _survey(self, collections: Iterable[Collection], age_s_max: float) -> bool:
@@ -227,9 +227,9 @@ def check_plan(prepared: Prepared, is_helper: bool) -> None:
     It may differ from the outline, because of a newer schema. ``is_helper``: the statement itself
     runs later, at the same cut.
     """
-    plan, at = prepared.plan, prepared.at
+    plan, at = prepared.outline, prepared.at
     if at.narrowed:
-        needed, chosen = slots_of_plan(plan, at.collections, at.states), at.by_id()
+        needed, chosen = slots_of_plan(prepared.plan, at.collections, at.states), at.by_id()
         if not all(has_slots(chosen[key], needed[key]) for key in needed.keys() & at.narrowed):
             raise outdated("the plan needs more shards")
     if at.assumed:

@@ -120,13 +120,13 @@ def finished_directly(
         if not _has_finished_groups(plan.reads[0], answers[0]):
             groups = final_groups(answers[0].rows, plan.reads[0].fragment.aggregation)
             return None if groups is None else finish_result(*plan.direct, groups)
-    is_sorted = shares_memory and _is_sorted(plan.direct[0], plan.reads[0], answers[0])
+    is_sorted = shares_memory and is_sorted_by_leaf(plan.direct[0], plan.reads[0], answers[0])
     if is_in_file(answers[0].rows) and (plan.direct[0].orders or plan.direct[0].constants):
         return None  # Arrow would compute whole columns in memory.
     return finish_result(*plan.direct, answers[0].rows, is_sorted)
 
 
-def _is_sorted(end: DirectFinish, read: Read, answer: Gathered) -> bool:
+def is_sorted_by_leaf(end: DirectFinish, read: Read, answer: Gathered) -> bool:
     """True if one leaf's direct lookup has sorted all rows in the order of the result."""
     if not end.orders or end.nulls_first or len(answer.leaves) > 1:
         return False

@@ -17,6 +17,7 @@ from aggregator.gather.assumed_cut import AssumedCut
 from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
 from aggregator.gather.routing import Route
 from aggregator.planning.join_strategy import JoinLimits
+from aggregator.planning.plan_templates import BoundPlan
 from aggregator.protection.admission import AdmissionSettings
 from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
@@ -143,7 +144,7 @@ class Run:
     @property
     def zone(self) -> str:
         """The query's time zone; "" for UTC. Raises AlderError(INVALID_ARGUMENT) if unknown."""
-        return checked_zone(self.request.time_zone)
+        return self.request.time_zone and checked_zone(self.request.time_zone)
 
     def borrow_from(self, name: str) -> None:
         """Marks the query as reading a view or saved query with the publisher's privileges.
@@ -242,13 +243,22 @@ class Cut:
         }
 
 
-@dataclass(frozen=True, slots=True)
 class Prepared:
     """A plan, the cut that it reads, and any tables that its SQL reads besides gathered ones."""
 
-    plan: Plan
-    at: Cut
-    tables: tuple[Input, ...] = ()
+    __slots__ = ("at", "bound", "outline", "tables")
+
+    def __init__(self, plan: BoundPlan | Plan, at: Cut, tables: tuple[Input, ...] = ()) -> None:
+        self.bound: Final = plan if isinstance(plan, BoundPlan) else BoundPlan(plan)
+        self.outline: Final = self.bound.outline
+        """The plan, perhaps with marks in place of its values."""
+        self.at: Final = at
+        self.tables: Final = tables
+
+    @property
+    def plan(self) -> Plan:
+        """The plan with its values."""
+        return self.bound.plan
 
 
 @dataclass(frozen=True, slots=True)
@@ -282,7 +292,7 @@ class Answered:
             collection.name: dict(at.states[collection.collection_id].quarantined)
             for collection in at.collections.values()
         }
-        for read, answer in zip(self.prepared.plan.reads, self.answers, strict=False):
+        for read, answer in zip(self.prepared.outline.reads, self.answers, strict=False):
             counts = by_shard[at.collections[read.collection].name]
             counts.update(map(_SHARD_AND_QUARANTINED, answer.scans))
         return {name: sum(counts.values()) for name, counts in by_shard.items()}
@@ -293,7 +303,7 @@ class Answered:
         A collection that was read with different AS OF clauses has one entry for each of them.
         """
         prepared = self.prepared
-        pairs = list(zip(prepared.plan.reads, self.answers, strict=True))
+        pairs = list(zip(prepared.outline.reads, self.answers, strict=True))
         alike: dict[tuple[int, AsOf | None], list[str]] = {}
         for name, one in prepared.at.collections.items():
             key = one.collection_id, TableName.decode(name).as_of
@@ -318,7 +328,7 @@ class Answered:
                 input_bytes=answer.input_bytes,
                 slowest_leaf_us=max(map(attrgetter("elapsed_us"), answer.leaves), default=0),
             )
-            for read, answer in zip(self.prepared.plan.reads, self.answers, strict=True)
+            for read, answer in zip(self.prepared.outline.reads, self.answers, strict=True)
         ]
 
 

@@ -51,7 +51,7 @@ def observed(run: Run) -> Iterator[None]:
             outcome = _failed(run, error)
             raise
         finally:
-            plan_class = run.prepared.plan.plan_class.label if run.prepared else "none"
+            plan_class = run.prepared.outline.plan_class.label if run.prepared else "none"
             metrics.ACTIVE_QUERIES.add(-1)
             metrics.QUERIES.add(1, outcome, plan_class)
             if outcome == ANSWERED:

@@ -49,6 +49,7 @@ from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.gather.served import unavailable
 from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.protection.poison_statements import PoisonStatements
@@ -381,9 +382,9 @@ class Queries:
         if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
             self._check_latest(run, prepared.at)
         run.quarantined.update(answered.quarantined())
-        if not (run.zone or prepared.plan.instants):
+        if not (run.zone or prepared.outline.instants):
             return answered
-        result = in_zone(answered.result, prepared.plan.instants, run.zone)
+        result = in_zone(answered.result, prepared.outline.instants, run.zone)
         return replace(answered, result=result)
 
     def _check_latest(self, run: Run, at: Cut) -> None:
@@ -408,7 +409,8 @@ class Queries:
         and reads the cut only after it has run the plan. ``needs_rows``: rows are read at the cut,
         now or later, so the query must wait for the first snapshots of its tables.
         """
-        run.coverage = Coverage(Policy.from_proto(run.request.policy))
+        has_policy = run.request.HasField("policy")
+        run.coverage = Coverage(Policy.from_proto(run.request.policy)) if has_policy else Coverage()
         statement, attempts = allowed.statement, itertools.count()
         select = partial(self._cut_selector.select, run, needs_rows=needs_rows)
         early = self._early_plans
@@ -443,11 +445,11 @@ class Queries:
                     raise outdated(error.message) from error  # A newer schema may have a field.
                 raise
 
-        async def run_at(at: Cut, plan: Plan | None = None) -> T:
+        async def run_at(at: Cut, plan: BoundPlan | None = None) -> T:
             while True:
                 run.prepared, plan = Prepared(plan, at) if plan else await prepare_at(at), None
                 if runs and run.version is not None:
-                    _check_saved_query(run, run.version, run.prepared.plan)
+                    _check_saved_query(run, run.version, run.prepared.outline)
                 try:
                     return await step(run.prepared)
                 except AlderError as error:

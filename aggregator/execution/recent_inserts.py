@@ -99,6 +99,10 @@ class RecentInserts:
                     return False
         return True
 
+    def stamp(self) -> bytes:
+        """A value that changes whenever a later call of :meth:`position` might."""
+        return self._offsets.stamp()
+
     def position(self, collection: Collection, needs: Needs = Needs.ROWS) -> PositionVector:
         """The position after the inserts that this server has acknowledged so far."""
         keys = _keys_of(collection, needs).items()

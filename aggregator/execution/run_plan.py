@@ -10,7 +10,7 @@ from operator import attrgetter
 import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input, StreamError, in_user_names
-from aggregator.execution.finish import combine, finish, finished_directly
+from aggregator.execution.finish import combine, finish, finished_directly, is_sorted_by_leaf
 from aggregator.execution.model import (
     AggregatorSettings,
     Answered,
@@ -36,8 +36,10 @@ from aggregator.planning.plan_cache import PLANS_MAX
 from aggregator.protection.gather_pool import Budget, GatherPool
 from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.protection.running import Stage
+from aggregator.reads.direct_finish import finish_result
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
+from aggregator.reads.shard_keys import may_skip_shards
 from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
@@ -46,6 +48,7 @@ from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2, query_pb2
 from alder_common.engine.spill_files import size_bytes_of
+from alder_common.fragments.lookup_call import LookupCall
 from alder_common.fragments.physical_plan import FragmentMode, Statistics, Step, physical_plan
 from alder_common.fragments.switches import copy_switches
 from alder_common.logs.queries import TRACEPARENT
@@ -84,11 +87,38 @@ class PlanRunner:
 
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
+        if answered := self._look_up(run, prepared):
+            return answered
         try:
             return await self._attempt(run, prepared, unfinished=True)
         except StreamError:
             # If the leaf runs its fragments itself, it can repair a shard or name another replica.
             return await self._attempt(run, prepared, unfinished=False)
+
+    def _look_up(self, run: Run, prepared: Prepared) -> Answered | None:
+        """Runs a plan at once, if its rows are few and on one leaf in this process."""
+        at, bound, begin = prepared.at, prepared.bound, time.monotonic()
+        if not (bound.lookup and at.shares_memory and _is_plain(run, at)) or TRACEPARENT.get():
+            return None
+        (read,), latest = bound.outline.reads, query_pb2.CONSISTENCY_LATEST
+        collection = at.collections[read.collection]
+        if may_skip_shards(collection):
+            collection = at.matching(prepared.plan.reads[0])
+        by_leaf = collection.shards_by_leaf()
+        if len(by_leaf) != 1 or run.request.consistency == latest:
+            return None
+        ((leaf, shards),), cut = by_leaf.items(), at.positions[read.collection]
+        values, limit, (end, types) = bound.lookup.fill(bound.values)
+        call = LookupCall(
+            bound.lookup.plan_id, collection.collection_id, shards, cut, values, limit
+        )
+        bytes_max = min(self._settings.gathered_bytes_max, memory_quota_bytes() or SMALL_BYTES)
+        if (answer := self._scatter.look_up(leaf, call, bytes_max)) is None:
+            return None
+        run.scatter_us += answer.leaves[0].waited_us
+        result = finish_result(end, types, answer.rows, is_sorted_by_leaf(end, read, answer))
+        run.finish_us += since_us(begin) - answer.leaves[0].waited_us
+        return None if result is None else Answered(prepared, (answer,), result)
 
     async def _attempt(self, run: Run, prepared: Prepared, unfinished: bool) -> Answered:
         """Runs a plan. ``unfinished``: leaves may hand over rows instead of running fragments."""
@@ -154,7 +184,7 @@ class PlanRunner:
         begin = time.monotonic()
         run.progress.stage = Stage.FINISHING
         if gathered.plan is not prepared.plan:
-            prepared = replace(prepared, plan=gathered.plan)
+            prepared = Prepared(gathered.plan, prepared.at, prepared.tables)
         result = await self._finished(run, prepared, gathered.answers)
         run.finish_us += since_us(begin)
         return Answered(prepared, gathered.answers, result, gathered.notes)
@@ -231,6 +261,8 @@ class PlanRunner:
         collection = at.collections[read.collection]
         request = _request(run, at, read, colocated)
         request.hands_over_only_few = not _may_hand_over(prepared.plan)
+        if (lookup := prepared.bound.lookup) and _is_plain(run, at):
+            request.plan_id = lookup.plan_id
         route, died = at.route(read.collection), run.coverage.died.add
         joined = None if colocated is None else at.route(colocated.collection)
         if joined is None:
@@ -303,6 +335,13 @@ async def rollup_scans(
             route, budget = prepared.at.route(read.collection), Budget(SMALL_BYTES, run.progress)
             found[read.table] = (await scatter.run(route, request, timeout_s, budget)).scans
     return found
+
+
+def _is_plain(run: Run, at: Cut) -> bool:
+    """True if a query reads the rows at a cut, and leaves the way to the leaves."""
+    is_steered = run.request.no_direct_lookup or run.request.no_index_kinds
+    reads_others = at.except_at or run.record_ranges or run.may_read_stored or OWN_CHANGES.get()
+    return not (is_steered or reads_others)
 
 
 def _may_hand_over(plan: Plan) -> bool:

@@ -20,6 +20,7 @@ class SharedOffsets:
     def __init__(self, processes: int) -> None:
         self._cells = memoryview(mmap.mmap(-1, 16 * SLOTS * processes)).cast("q")
         self._in_use = mmap.mmap(-1, processes)
+        self._changes = memoryview(mmap.mmap(-1, 8 * processes)).cast("q")
 
     def begin(self, process: int) -> bool:
         """Marks the part of a process as in use. False if a predecessor has done so."""
@@ -45,7 +46,12 @@ class SharedOffsets:
             cells[at + 1] = 0  # First, so that no reader sees the old offset under the new key.
             cells[at] = key
         cells[at + 1] = max(cells[at + 1], offset)
+        self._changes[process] += 1
         return True
+
+    def stamp(self) -> bytes:
+        """A value that changes after an offset does. Read it before the offsets."""
+        return self._changes.tobytes()
 
     def get(self, key: int) -> int:
         """The highest offset that any process has for a key; 0 if there is none."""

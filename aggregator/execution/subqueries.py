@@ -15,8 +15,8 @@ from aggregator.functions.text_statistics import MissingStatistics, Statistic, S
 from aggregator.gather.leaf_calls import gather
 from aggregator.gather.scatter import Scatter
 from aggregator.planning.plan_cache import Missing, PlanCache
+from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
-from aggregator.reads.plan import Plan
 from aggregator.statement import parameters
 from aggregator.statement.assumptions import StringPath
 from aggregator.statement.open_pivots import OpenPivot
@@ -56,7 +56,7 @@ class Subqueries:
             statement = await self._with_values(run, statement, statement.open_pivot, at)
         return Prepared(await self._plan(run, statement, at, runs), at)
 
-    async def plan_alone(self, run: Run, statement: ParsedStatement, at: Cut) -> Plan | None:
+    async def plan_alone(self, run: Run, statement: ParsedStatement, at: Cut) -> BoundPlan | None:
         """Plans a statement without a cut; None if it needs helper queries. Raises AlderError."""
         if statement.open_pivot is not None:
             return None
@@ -91,20 +91,23 @@ class Subqueries:
             raise invalid(f"the subquery after IN of a PIVOT must return one column, not {count}")
         return await self._statements.with_values(pivot, statement, answered.result[0].to_pylist())
 
-    async def _plan(self, run: Run, statement: ParsedStatement, at: Cut, runs: bool = True) -> Plan:
+    async def _plan(
+        self, run: Run, statement: ParsedStatement, at: Cut, runs: bool = True
+    ) -> BoundPlan:
         """Plans a statement, after fetching the spellings and text statistics that it needs."""
         run.shape_id = statement.shape.id
         texts: Statistics = {}
         fetched: frozenset[StringPath] = frozenset()
         while True:
             plan = await self._planned(run, statement, at, texts)
-            if isinstance(plan, Plan):
+            if isinstance(plan, BoundPlan):
+                assumed = plan.outline.assumed
                 # Leaves check remembered spellings only when they run a fragment.
-                if (runs and plan.reads) or plan.assumed <= fetched:
-                    if plan.assumed:
+                if (runs and plan.outline.reads) or assumed <= fetched:
+                    if assumed:
                         count_lookup(Cache.KNOWN_SPELLINGS, not fetched)
                     return plan
-                plan = Missing(spellings=plan.assumed)
+                plan = Missing(spellings=assumed)
             if not plan.spellings <= fetched:
                 fetched |= plan.spellings
                 at = await self._with_spellings(run, fetched, at)
@@ -135,7 +138,7 @@ class Subqueries:
 
     async def _planned(
         self, run: Run, statement: ParsedStatement, at: Cut, texts: Statistics
-    ) -> Plan | Missing:
+    ) -> BoundPlan | Missing:
         begin = time.monotonic()
         plan = await self._plans.plan(
             statement,

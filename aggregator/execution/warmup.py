@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input
 from aggregator.execution.finish import combine
-from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.plan_cache import Missing, PlanCache
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
 from alder.catalog.model import Collection, Shard
@@ -56,6 +56,6 @@ async def _plan(statements: StatementCache, plans: PlanCache, sql: str) -> Plan:
         {0: State({}, _SCHEMA)},
         {},
     )
-    if not isinstance(plan, Plan):
+    if isinstance(plan, Missing):
         raise AssertionError("a statement without score() must not need text statistics")
-    return plan
+    return plan.plan

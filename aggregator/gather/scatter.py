@@ -51,6 +51,7 @@ from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
+from alder_common.fragments.lookup_call import LookupCall
 from alder_common.fragments.own_changes import are_changes_missing, reads_own_changes
 from alder_common.fragments.request_kinds import kind_of
 from alder_common.interfaces.tiers import NodeDirectory
@@ -354,6 +355,17 @@ class Scatter:
             return None
         is_replicated = sum(map(len, by_leaf.values())) > len(collection.shards)
         return None if is_replicated or None in found else tuple(found)
+
+    def look_up(self, leaf: str, call: LookupCall, bytes_max: int) -> Gathered | None:
+        """Runs a lookup at once; None if the leaf can't, or if the result is not small."""
+        begin_s = time.monotonic()
+        answer = self.directory.leaf(leaf_of(leaf)).look_up(call)
+        if answer is None or answer.size_bytes > bytes_max:
+            return None
+        if revision := answer.trailer.commits_revision:
+            self.last_seen[call.collection_id].note_commits(revision)
+        figures = leaf_answer(leaf, call.shards, answer, int((time.monotonic() - begin_s) * 1e6))
+        return Gathered(answer.rows, (*answer.trailer.shards,), (figures,))
 
     async def run(
         self,

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from msgspec import Struct, structs
+
 from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
 from aggregator.planning import join_strategy, plan_templates, preaggregation, shapes
@@ -17,7 +19,7 @@ from aggregator.planning.clock_times import NOW_US_MAX, ClockTime
 from aggregator.planning.constant_folding import Folding
 from aggregator.planning.incremental import is_filter
 from aggregator.planning.inline_subqueries import inline_subqueries
-from aggregator.planning.plan_templates import PlanTemplate
+from aggregator.planning.plan_templates import BoundPlan, PlanTemplate
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.row_checks import place_checks
 from aggregator.planning.shapes import Role
@@ -58,7 +60,6 @@ VALUES_BYTES_MAX: Final = 100_000
 
 A plan holds several copies of the values.
 """
-_FEW_SHARDS: Final = 16
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
 
@@ -76,8 +77,7 @@ class Missing:
     error: AlderError | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class _PlanRequest:
+class _PlanRequest(Struct, frozen=True):
     """The inputs for building one plan.
 
     ``given``: the value of each parameter, by name. ``user``: what a bare ``current_user`` means.
@@ -180,7 +180,7 @@ class PlanCache:
         incremental: bool = False,
         now_us: int | None = None,
         sorted_numbers: frozenset[str] | None = None,
-    ) -> Plan | Missing:
+    ) -> BoundPlan | Missing:
         """Plans a statement for the collections' current schemas. Raises AlderError.
 
         If the plan needs text statistics that are not in ``texts``, or spellings that are not in
@@ -260,12 +260,12 @@ class PlanCache:
                 if None in found:
                     return Missing(spellings=outcome.paths)
                 if not any(found):
-                    return outcome.template.fill(fillings, now_us)
+                    return outcome.template.bind(fillings, now_us)
                 self._plans.remove(key)
             elif isinstance(outcome, frozenset):
                 fillings = {at: filling for at, filling in fillings.items() if at not in outcome}
             else:
-                return outcome if isinstance(outcome, Missing) else outcome.fill(fillings, now_us)
+                return outcome if isinstance(outcome, Missing) else outcome.bind(fillings, now_us)
 
     def _build(self, spec: _PlanRequest, fillings: Fillings) -> tuple[_Outcome, bool]:
         """Plans with a placeholder for each filling. Also returns whether that may be cached."""
@@ -296,7 +296,7 @@ class PlanCache:
             if fillings:  # The error may be about a placeholder, and must quote the real values.
                 return needed or frozenset(fillings), not assumptions.missing
             if spec.shares_clock and (needed is not None or masking.SECRET in error.message):
-                return self._build(replace(spec, shares_clock=False), fillings)
+                return self._build(structs.replace(spec, shares_clock=False), fillings)
             if paths := frozenset({*assumptions.used, *assumptions.missing}):
                 return Missing(spellings=paths, error=error), False
             raise
@@ -372,8 +372,6 @@ class PlanCache:
 
     def _distribution_of(self, name: str, collection: Collection) -> Distribution:
         """Cached by the collection's ``id()``, so that a query for one key visits no shard."""
-        if len(collection.shards) <= _FEW_SHARDS:
-            return _distribution(name, collection)
         if (found := self._distributions.get((name, id(collection)))) is None:
             found = collection, _distribution(name, collection)
             self._distributions.put((name, id(collection)), found)

@@ -8,10 +8,11 @@ numbers instead, because the planner adds them up and puts them into integer fie
 """
 
 import re
+import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from operator import attrgetter, itemgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, cast
 
 from google.protobuf.message import Message
 
@@ -27,6 +28,7 @@ from aggregator.statement.placeholders import (
     Placeholder,
     ValuesNeeded,
 )
+from alder_common.fragments.physical_plan import counts_rows
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Expression, Node, Query
 
@@ -67,6 +69,54 @@ def has_other_row_counts(query: Query) -> bool:
     return _ROW_COUNT_MARK.search(repr(query.replace(limit=None))) is not None
 
 
+class LookupTemplate(NamedTuple):
+    """All that varies in a plan whose only fragment may be a lookup on its leaves.
+
+    ``fill`` gives the JSON of each term's values, the fragment's limit, and the plan's ``direct``.
+    """
+
+    plan_id: int
+    fill: _Fill
+
+
+class BoundPlan:
+    """A plan and the values of one query, which are filled in only where they are needed.
+
+    The ``outline`` still has marks. It serves for all that does not depend on the values.
+    """
+
+    __slots__ = ("_fill", "_plan", "lookup", "now_us", "outline", "values")
+
+    def __init__(
+        self,
+        outline: Plan,
+        fill: _Fill | None = None,
+        values: Sequence[str | int] = (),
+        now_us: int | None = None,
+        lookup: LookupTemplate | None = None,
+    ) -> None:
+        self.outline, self.values, self.lookup = outline, values, lookup
+        self.now_us = outline.now_us if now_us is None else now_us
+        self._fill, self._plan = fill, None if fill else outline
+
+    @property
+    def plan(self) -> Plan:
+        """The plan with all values."""
+        if self._plan is None:
+            self._plan = cast(_Fill, self._fill)(self.values)
+        return self._plan
+
+
+def _may_be_lookup(plan: Plan) -> bool:
+    """True if the terms are all conditions of the only fragment, and no statement follows it."""
+    if len(plan.reads) != 1 or not plan.direct or plan.local or plan.preaggregation:
+        return False
+    read = plan.reads[0]
+    is_plain = not (read.search or read.distinct_column or read.any_groups)
+    selects = read.fragment.HasField("selection") or counts_rows(read.fragment)
+    return bool(is_plain and selects and read.fragment.terms and read.fragment.terms_exact)
+
+
 class PlanTemplate:
     """A plan with marks. Raises ValuesNeeded if a mark is in a place that can't be filled.
 
@@ -83,22 +133,29 @@ class PlanTemplate:
         self._positions: dict[str, int] = {}
         self._replacements: list[Callable[[Fillings], str | int]] = []
         self._fill = None
+        self.lookup: LookupTemplate | None = None
         if roles or clock_times:
             marks = _PARAMETER_OR_ROW_COUNT if self._row_counts else _PARAMETER
             # The value of now() comes after the replacements of all marks.
             others: dict[str, _Fill] = {"now_us": itemgetter(-1)} if clock_times else {}
             self._fill = self._compile_dataclass(with_parameters(plan, marks), others)
+        if _may_be_lookup(plan):
+            fragment = plan.reads[0].fragment
+            values = tuple([tuple(one.values_json) for one in fragment.terms])
+            limit = fragment.selection.limit if fragment.selection.HasField("limit") else None
+            parts = values, limit, plan.direct
+            fill = self._compile(parts) or (lambda _: parts)
+            self.lookup = LookupTemplate(1 + secrets.randbits(63), fill)
 
-    def fill(self, values: Fillings, now_us: int) -> Plan:
+    def bind(self, values: Fillings, now_us: int) -> BoundPlan:
         """The plan for these values of the placeholders, and for this value of now()."""
-        if self._fill is None:
-            return self._plan
         if self._clock_times:
             values = dict(values)
             for at, time in self._clock_times.items():
                 values[at] = placeholders.describe_moment(time.compute(now_us))
-        plan: Plan = self._fill([*[replace(values) for replace in self._replacements], now_us])
-        return plan
+        texts = [*[replace(values) for replace in self._replacements], now_us]
+        read_us = now_us if self._clock_times else self._plan.now_us
+        return BoundPlan(self._plan, self._fill, texts, read_us, self.lookup)
 
     def _position_of(self, mark: str) -> int:
         if mark not in self._positions:

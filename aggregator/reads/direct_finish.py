@@ -6,10 +6,9 @@ to send only the top-N groups and their sort value. If the select list has only 
 that sort value, sorting and limiting the groups gives the result.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 from typing import Final
 
 import pyarrow as pa
@@ -23,6 +22,7 @@ from aggregator.statement.placeholders import read_row_count
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.v1 import leaf_pb2
 from alder_common.engine.spill_files import table_of
+from alder_common.lru import LruCache
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     ColumnRef,
@@ -38,6 +38,8 @@ from alder_common.syntax.printing import to_sql
 
 STATE_IS_RESULT: Final = frozenset({"count", "count_star", "max", "min", "sum"})
 _ROWS_MAX: Final = 1 << 31
+_SCHEMAS: Final[LruCache[Hashable, tuple[pa.Schema, list[int], pa.Schema]]] = LruCache(256)
+"""For a plan's columns: the last schema of its groups, their places in it, and the result's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,19 +220,16 @@ def finish_result(
         groups = groups.slice(plan.offset, plan.limit)
     for name, constant in plan.constants.items():
         groups = groups.append_column(name, pa.repeat(constant.value, groups.num_rows))
-    arrays = [groups.column(column) for column, _ in plan.columns]
-    schema = _schema(plan.columns, tuple(types), *map(attrgetter("type"), arrays))
-    return table_of(arrays, schema)
-
-
-@lru_cache(256)
-def _schema(
-    columns: Sequence[tuple[str, str]], types: Sequence[str], *kinds: pa.DataType
-) -> pa.Schema:
-    return pa.schema(
-        pa.field(name, kind, metadata={SQL_TYPE_KEY: sql_type.encode()})
-        for (_, name), sql_type, kind in zip(columns, types, kinds, strict=True)
-    )
+    # Arrow compares schemas in much less time than it hashes their types.
+    known = _SCHEMAS.get(key := (plan.columns, tuple(types)))
+    if known is None or not known[0].equals(groups.schema, check_metadata=True):
+        places = [groups.schema.get_field_index(column) for column, _ in plan.columns]
+        fields = [
+            pa.field(name, groups.field(place).type, metadata={SQL_TYPE_KEY: sql_type.encode()})
+            for (_, name), sql_type, place in zip(plan.columns, types, places, strict=True)
+        ]
+        _SCHEMAS.put(key, known := (groups.schema, places, pa.schema(fields)))
+    return table_of([*map(groups.column, known[1])], known[2])
 
 
 def _group_column(node: Expression, groups: str) -> str | None:

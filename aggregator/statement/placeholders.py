@@ -8,6 +8,7 @@ import re
 import secrets
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
+from functools import lru_cache
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -137,6 +138,7 @@ def read_row_count(node: Node | None, end: int) -> int | None:
     return count if count is not None and (count < end or is_mark) else None
 
 
+@lru_cache(256)
 def describe_row_count(value: Expression, least: int) -> Filling | None:
     """Like :func:`describe_value`, for a LIMIT or OFFSET."""
     is_short = isinstance(value, Constant) and len(value.text) < 18

@@ -106,7 +106,7 @@ class Evaluation:
             previous = None
         if previous and replace(previous.position, content=self.basis) == position:
             # The plan stays, because the partials belong to it. The shards may have moved.
-            prepared = replace(previous.prepared, at=self._prepared.at)
+            prepared = Prepared(previous.prepared.bound, self._prepared.at)
             return replace(previous, prepared=prepared, change=previous.no_change(), read_all=False)
         state = State(self._prepared, position, self.basis)
         if self._plan.is_filter:

@@ -19,7 +19,7 @@ from typing import Any
 
 import llvmlite.binding as llvm
 
-from alder_common.compiled import library
+from alder_common.compiled import interpreter, library
 
 
 def object_code(source: ModuleType, processor: library.Processor) -> bytes:
@@ -60,6 +60,8 @@ def _portable_module(source: ModuleType) -> Any:
     level = "0" if source.USES_VECTORS else "3"
     os.environ.update(NUMBA_OPT=level, NUMBA_LOOP_VECTORIZE="0")
     numba.core.config.reload_config()
+    library.import_interpreter()
+    interpreter.implement()
     module = llvm.parse_assembly("")
     for helper in source.HELPERS:
         register_jitable(error_model="numpy")(helper)
@@ -81,7 +83,8 @@ def _portable_module(source: ModuleType) -> Any:
     _optimise(module, library.target_machine(library.ANY_PROCESSOR), vectorises=False)
     # LLVM would abort the server when it loads code with an unknown symbol.
     for function in module.functions:
-        if function.is_declaration and not function.name.startswith("llvm."):
+        is_known = function.name.startswith(("llvm.", interpreter.IMPORT_PREFIX))
+        if function.is_declaration and not is_known:
             raise AssertionError(f"a loop calls {function.name}, which is not available to it")
     return module
 

@@ -3,7 +3,8 @@
 Such a *source* module has ``POINTER_TYPES``, which lists for each loop the element types of its
 pointers, and ``HELPERS``, the functions that loops call. A loop takes pointers and then integers,
 and returns an integer. It must not allocate, raise or call a library, because it is loaded without
-numba's runtime. With ``USES_VECTORS``, the loops are vectorised for this machine's processor.
+numba's runtime. With ``USES_VECTORS``, the loops are vectorised for this machine's processor. Those
+in ``WITH_LOCK`` keep the interpreter's lock, and may use :mod:`alder_common.compiled.interpreter`.
 
 An object file is cached for each user, processor and version of the loops. An installation may also
 bring object files that run on many processors, as the image does. After a change to a source
@@ -30,6 +31,7 @@ import llvmlite
 import numpy as np
 
 from alder.common_errors import unavailable
+from alder_common.compiled import interpreter
 
 Processor = tuple[str, str]
 """LLVM's name of a processor, and its features."""
@@ -89,15 +91,17 @@ class Library:
         """Makes machine code callable. Raises OSError if the system forbids that."""
         llvm = _llvm()
         llvm.check_jit_execution()
+        import_interpreter()
         machine = target_machine(ANY_PROCESSOR)
         self._engine = engine = llvm.create_mcjit_compiler(llvm.parse_assembly(""), machine)
         engine.add_object_file(llvm.ObjectFileRef.from_data(code))
         engine.finalize_object()
         functions: Functions = {}
         for loop, signatures in self.source.POINTER_TYPES.items():
+            make = ctypes.PYFUNCTYPE if loop in self.source.WITH_LOCK else ctypes.CFUNCTYPE
             for names in signatures:
                 integers = [ctypes.c_int64] * (loop.__code__.co_argcount - len(names))
-                kind = ctypes.CFUNCTYPE(ctypes.c_int64, *[ctypes.c_void_p] * len(names), *integers)
+                kind = make(ctypes.c_int64, *[ctypes.c_void_p] * len(names), *integers)
                 function = kind(engine.get_function_address(symbol(loop, names)))
                 functions[loop,] = functions[loop, *map(_ELEMENTS.get, names)] = function
         return functions
@@ -152,10 +156,17 @@ class Library:
         raise OSError("there is no private cache directory; set XDG_CACHE_HOME to a writable one")
 
 
+def import_interpreter() -> None:
+    """Tells LLVM where the functions of CPython are that loops may call."""
+    for name in interpreter.IMPORTS:
+        address = ctypes.cast(ctypes.pythonapi[name], ctypes.c_void_p).value
+        _llvm().add_symbol(interpreter.IMPORT_PREFIX + name, address)
+
+
 def source_digest(source: ModuleType) -> bytes:
     """A hash of the compiler, and of each ``*source.py`` in a source module's folder."""
     sources = sorted(Path(str(source.__file__)).parent.glob("*source.py"))
-    paths = *sources, Path(__file__).with_name("compiler.py")
+    paths = *sources, Path(__file__).with_name("compiler.py"), Path(interpreter.__file__)
     return hashlib.sha256("".join(path.read_text("utf-8") for path in paths).encode()).digest()
 
 

@@ -139,6 +139,13 @@ def accepts_any_rows(fragment: leaf_pb2.Fragment) -> bool:
     return selection.HasField("limit") and not selection.orders
 
 
+def counts_rows(fragment: leaf_pb2.Fragment) -> bool:
+    """True if a fragment only counts the rows that meet its conditions."""
+    calls = fragment.aggregation.aggregates
+    counts = all(one.function == "count_star" and not one.HasField("filter") for one in calls)
+    return bool(calls and counts and fragment.terms and not fragment.aggregation.keys)
+
+
 def _search(fragment: leaf_pb2.Fragment, rows_max: int, mode: FragmentMode) -> list[Step]:
     if not (rows_max and mode.point_lookup) or _EQUAL.isdisjoint(map(_OPERATOR, fragment.terms)):
         return []
@@ -175,9 +182,7 @@ def _for_selection(fragment: leaf_pb2.Fragment, rows: int, mode: FragmentMode) -
 def _for_aggregation(
     fragment: leaf_pb2.Fragment, statistics: Statistics, mode: FragmentMode
 ) -> Iterator[Step]:
-    calls = fragment.aggregation.aggregates
-    counts = calls and all(c.function == "count_star" and not c.HasField("filter") for c in calls)
-    if mode.point_lookup and counts and fragment.terms and not fragment.aggregation.keys:
+    if mode.point_lookup and counts_rows(fragment):
         yield Step(Operator.LOOKUP, "an index may have the count", LOOKUP_ROWS_MAX)
     aggregates = fragment.partial_aggregate or fragment.HasField("aggregation")
     if mode.memoise and aggregates and statistics.has_stored_partials and not fragment.key_filters:

@@ -27,6 +27,7 @@ from alder.v1 import (
     tailer_pb2,
 )
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
+from alder_common.fragments.lookup_call import LookupCall
 from alder_common.interfaces.alerts import AlertCatalog
 from alder_common.messages.log_read import ReadFields
 from alder_common.messages.push import PushFields
@@ -261,6 +262,10 @@ class LeafClient(PushClient, Protocol):
 
     def stamp(self, collection_id: int, shards: Sequence[int]) -> Hashable | None:
         """A value that changes whenever :meth:`positions` might; None if only a call can tell."""
+        ...
+
+    def look_up(self, call: LookupCall) -> FragmentAnswer | None:
+        """Runs a plan's fragment at once, if a leaf in this process can. Otherwise returns None."""
         ...
 
     def execute(

@@ -111,7 +111,8 @@ def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
         """
         return await joined(client.execute(request, timeout_s), take)
 
-    own = {"answer": answer, "shares_memory": False, "stamp": lambda *_: None}
+    own = {"answer": answer, "shares_memory": False}
+    own |= dict.fromkeys(("stamp", "look_up"), lambda *_: None)
     return cast(LeafClient, SimpleNamespace(**vars(client), **own))
 
 

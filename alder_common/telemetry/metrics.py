@@ -165,6 +165,7 @@ class Cache(StrEnum):
     VISIBLE_ROWS = "visible rows"
     SUMMARIES = "summaries"
     FRAGMENTS = "fragments"
+    LOOKUPS = "lookups"
     KERNEL_PLANS = "kernel plans"
     CODES = "codes"
     DICTIONARIES = "dictionaries"

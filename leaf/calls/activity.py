@@ -37,11 +37,13 @@ class Activity:
         try:
             yield
         finally:
-            now_s = self._clock()
-            with self._lock:
-                for key in keys:
-                    share = (now_s - begun_s) / len(keys) / WINDOW_S
-                    self._loads[key] = self.load(key) + share, now_s
+            self.add_work(keys, self._clock() - begun_s)
+
+    def add_work(self, keys: Collection[ShardKey], took_s: float) -> None:
+        """Adds a duration to the load of the shards, in equal parts."""
+        with self._lock:
+            for key in keys:
+                self._loads[key] = self.load(key) + took_s / len(keys) / WINDOW_S, self._clock()
 
     def load(self, key: ShardKey) -> float:
         """The shard's recent load, in seconds of work per second."""

@@ -27,6 +27,7 @@ from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.assumed_state import outdated
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
+from alder_common.fragments.lookup_call import LookupCall
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.logs.queries import QUERY_ID
 from alder_common.tasks.lanes import Workers
@@ -37,11 +38,12 @@ from leaf.calls import assumed
 from leaf.calls.activity import Activity
 from leaf.calls.brief_runs import BriefRuns
 from leaf.calls.input_builds import InputBuilds
+from leaf.calls.lookups import Lookups
 from leaf.calls.own_changes import OwnChangesCalls, as_shards, join_scans
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
 from leaf.calls.result_cache import CachedResult, CachedTables
-from leaf.engine.duckdb_pool import Cancellation, Engine
+from leaf.engine.duckdb_pool import BRIEF_BLOCKS, Cancellation, Engine
 from leaf.kernels.runner import Kernels
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.node.open_shards import ShardKey
@@ -49,6 +51,7 @@ from leaf.node.repair import check_complete
 from leaf.node.served import ServedShard, ServedShards
 from leaf.node.threads import in_turn
 from leaf.query.executor import run_fragment
+from leaf.query.lookup_result import limit_of
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.scan.threads import ScanThreads
 from leaf.settings import LeafSettings
@@ -86,8 +89,9 @@ class FragmentCalls:
     """Serves the position requests and fragment requests that aggregators send to a leaf.
 
     If a fragment fails, ``on_error`` is called with the error and the keys of the fragment's
-    shards. It returns the error to raise. For ``brief_s``, see :class:`BriefRuns`. A query process
-    has no ``own_changes``, because only the writer process has the key maps.
+    shards. It returns the error to raise. ``reads_on_loop``: brief fragments may read from the disk
+    on the event loop, because this process ingests nothing. A query process has no ``own_changes``,
+    because only the writer process has the key maps.
     """
 
     shards: ServedShards
@@ -97,13 +101,14 @@ class FragmentCalls:
     tools: FragmentTools
     activity: Activity
     settings: LeafSettings
-    brief_s: float = 0.0
+    reads_on_loop: bool = False
     own_changes: OwnChangesCalls | None = None
     _spellings: StoredSpellings = field(default_factory=StoredSpellings, init=False)
 
     def __post_init__(self) -> None:
         self._builds = InputBuilds(self.shards)
-        self._runs = BriefRuns(self.workers, self.brief_s)
+        self._runs = BriefRuns(self.workers, self.reads_on_loop)
+        self._lookups = Lookups(self.tools, self._spellings, BRIEF_BLOCKS * self.reads_on_loop)
         self._tables = CachedTables(self.settings.cache_bytes // _TABLES_SHARE)
 
     async def close(self) -> None:
@@ -196,6 +201,23 @@ class FragmentCalls:
                 return await in_turn(self.workers, find, timeout_s)
             except AlderError as error:
                 raise self.on_error(error, keys) from error
+
+    def look_up(self, call: LookupCall) -> FragmentAnswer | None:
+        """Implements :meth:`alder_common.interfaces.tiers.LeafClient.look_up`."""
+        started_s, keys = time.monotonic(), [(call.collection_id, one) for one in call.shards]
+        if self.readiness.is_closing or not self.readiness.are_ready(keys, call.cut):
+            return None
+        with self.shards.using(keys) as shards:
+            views = {key[1]: shards[key].view for key in sorted(shards)}
+            result = self._lookups.run(call, views) if len(views) == len(keys) else None
+        if result is None:
+            return None
+        took_s = time.monotonic() - started_s
+        self.activity.add_work(keys, took_s)
+        LATENCIES.observe(Timed.FRAGMENT_TOTAL, took_s)
+        return fragment_answer(
+            result, started_s, self.readiness.commits_revision([call.collection_id])
+        )
 
     async def answer(
         self,
@@ -335,6 +357,9 @@ class FragmentCalls:
             request, cut = assumed.resolve(request, [*views.values()])
         self.activity.note(request)
         revision = self.readiness.commits_revision(part.collection.collection_id for part in parts)
+        if request.plan_id and (result := self._look_up_again(request, views, cut)):
+            self.activity.add_work(shards, time.monotonic() - started_s)
+            return respond(result, started_s, revision)
         cached = None
         if request.HasField("own_changes"):
             views, cut = await self._with_own_changes(request.own_changes, own, views, timeout_s)
@@ -387,7 +412,9 @@ class FragmentCalls:
                 return respond(result, started_s, revision), result
 
         response, result = await self._runs.run(answer, request, views.values(), timeout_s)
-        if cached is not None:
+        if request.plan_id and result.lookup:
+            self._lookups.keep(request.plan_id, dict(sorted(views.items())), result.lookup)
+        elif cached is not None:
             cached.offer(result)
             self._tables.offer(request, list(views.values()), result)
         if result.build is not None:
@@ -395,6 +422,18 @@ class FragmentCalls:
                 (*shards, fragment.sql, fragment.time_zone), list(shards.items()), result.build
             )
         return response
+
+    def _look_up_again(
+        self,
+        request: leaf_pb2.FragmentRequest,
+        views: Mapping[int, ShardView],
+        cut: PositionVector | None,
+    ) -> FragmentResult | None:
+        fragment = request.fragment
+        values = [(*one.values_json,) for one in fragment.terms]
+        limit = limit_of(fragment.selection)
+        call = LookupCall(request.plan_id, request.collection_id, [*views], cut, values, limit)
+        return self._lookups.run(call, dict(sorted(views.items())))
 
     async def _with_own_changes(
         self,

@@ -35,7 +35,7 @@ class Readiness:
         self._follower = follower
         self._settings = settings
         self._moved = Signal()
-        self._closing = False
+        self.is_closing = False
         self._indexed: Snapshot | None = None
         self._by_id: dict[int, Collection] = {}
         self.on_change: Callable[[], object] = lambda: None
@@ -49,11 +49,11 @@ class Readiness:
 
     def close(self) -> None:
         """Rejects all requests from now on."""
-        self._closing = True
+        self.is_closing = True
 
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) if the leaf is stopping."""
-        if self._closing:
+        if self.is_closing:
             raise unavailable(f"{self._node_id} is stopping; try again")
 
     def collection(self, collection_id: int) -> Collection | None:

@@ -45,7 +45,7 @@ def bit_count(byte: Number) -> Number:
     return np.int64((halves + (halves >> 4)) & 0x0F)
 
 
-def _ones(data: Pointer, at: Number, bits: Number) -> Number:
+def ones(data: Pointer, at: Number, bits: Number) -> Number:
     """Counts the ones among the first bits of a bitmap, lowest bit first."""
     total = np.int64(0)
     for byte in range(at, at + (bits >> 3)):
@@ -90,7 +90,7 @@ def page_header(data: Pointer, size: Number, at: Number) -> tuple[Number, Number
     if data[at] != 1:
         return rows, np.int64(0) if data[at] else rows, at + 5
     begin = at + 5 + (rows + 7 >> 3)
-    return rows, _ones(data, at + 5, rows) if begin <= size else np.int64(-1), begin
+    return rows, ones(data, at + 5, rows) if begin <= size else np.int64(-1), begin
 
 
 def _rank(data: Pointer, at: Number, row: Number) -> Number:
@@ -98,7 +98,7 @@ def _rank(data: Pointer, at: Number, row: Number) -> Number:
     if data[at] == 0:
         return row
     if data[at] == 1 and data[at + 5 + (row >> 3)] >> (row & 7) & 1:
-        return _ones(data, at + 5, row)
+        return ones(data, at + 5, row)
     return np.int64(-1)
 
 
@@ -120,7 +120,7 @@ def integer_at(
     return big_endian(data, at + 9, 8) + base * index + total, total
 
 
-def _scale(digits: Number) -> float:
+def decimal_scale(digits: Number) -> float:
     """The divisor of decimals with so many digits; 0 for more than a page can have."""
     scale = 1.0 if digits < 10 else 0.0
     for _ in range(digits):
@@ -241,7 +241,7 @@ def pick_numbers(
         rows, count, at = page_header(data, size, np.int64(0))
         scale, last, total = 0.0, np.int64(0), np.int64(0)
         if form == FLOATS and count > 0 and size > at and size != at + 8 * count:
-            scale, at = _scale(data[at]), at + 1
+            scale, at = decimal_scale(data[at]), at + 1
         if form == BOOLEANS:
             fits = size == at + (count + 7 >> 3)
         elif form == FLOATS and not scale:
@@ -437,7 +437,7 @@ def decode_numbers(
         elif count:
             scale = 1.0
             if form == FLOATS and size > at:
-                scale, at = _scale(data[at]), at + 1
+                scale, at = decimal_scale(data[at]), at + 1
             if scale == 0 or not are_integers(data, size, at, count):
                 return -1
             _all_integers(numbers, data, at, count)
@@ -475,9 +475,9 @@ def decode_numbers(
 
 
 HELPERS: Final = (
-    *(big_endian, bit_count, _ones, _word_sum, range_sum, page_header, _rank),
+    *(big_endian, bit_count, ones, _word_sum, range_sum, page_header, _rank),
     *(are_integers, integer_at, string_at),
-    *(_scale, _all_integers, _from_planes),
+    *(decimal_scale, _all_integers, _from_planes),
 )
 """The functions that loops call."""
 PAGES: Final = "pages"

@@ -10,7 +10,15 @@ from typing import Any, Final
 
 import numpy as np
 
-from leaf.compiled import frame_source, index_source, page_source, string_source
+from leaf.compiled import (
+    fetch_source,
+    frame_source,
+    index_source,
+    page_source,
+    search_source,
+    string_source,
+    value_source,
+)
 
 Pointer = Any
 BLOCK_BYTES: Final = 64
@@ -287,9 +295,18 @@ _REDUCED: Final = [
     for value in (*INTEGERS, "float64")
 ]
 USES_VECTORS: Final = True
-_MODULES: Final = frame_source, index_source, page_source, string_source
-HELPERS: Final = [helper for module in _MODULES for helper in module.HELPERS]
+_MODULES: Final = (
+    fetch_source,
+    frame_source,
+    index_source,
+    page_source,
+    search_source,
+    string_source,
+)
+HELPERS: Final = [helper for module in (*_MODULES, value_source) for helper in module.HELPERS]
 """The functions that loops call."""
+WITH_LOCK: Final = search_source.search, fetch_source.fetch
+"""The loops that keep the interpreter's lock, because they read Python's objects."""
 PAGE_LOOPS: Final = {loop: types for one in _MODULES for loop, types in one.POINTER_TYPES.items()}
 """The loops over stored blocks, each of which is compiled for one set of types."""
 POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {

@@ -38,6 +38,7 @@ BRIEF_ROWS: Final = 1 << 14
 _BATCH_ROWS: Final = 1 << 14
 Collect = Callable[[pa.Schema, Iterable[pa.RecordBatch]], pa.Table]
 """Makes a table of the batches of a result. Raises AlderError(LIMIT) if they are too large."""
+BRIEF_BLOCKS: Final = 1 << 9
 _NUMBER: Final = "row number"
 _MAY_JOIN: Final = re.compile(r"\b(?:IN|SELECT|format_type)\b", re.IGNORECASE)
 """`format_type` is the only allowed macro of DuckDB that has a subquery."""
@@ -50,9 +51,12 @@ class NeedsThread(Exception):
 class Cancellation:
     """Lets another thread cancel a query, whether or not the query has started yet."""
 
-    def __init__(self, brief: bool = False) -> None:
-        """``brief``: the query runs on the event loop, where nothing can cancel it."""
-        self._brief, self.is_long = brief, False
+    def __init__(self, brief: bool = False, blocks_max: int = BRIEF_BLOCKS) -> None:
+        """``brief``: the query runs on the event loop, where nothing can cancel it.
+
+        Reading more than ``blocks_max`` blocks from the disk counts as long work.
+        """
+        self._brief, self.is_long, self._blocks_left = brief, False, blocks_max
         self._lock = threading.Lock()
         self._running: list[duckdb.DuckDBPyConnection] = []
         self._cancelled = False
@@ -86,6 +90,12 @@ class Cancellation:
     def will_process(self, rows: int) -> None:
         """Call this before work on rows or groups that are in memory. Raises NeedsThread."""
         if rows > BRIEF_ROWS:
+            self.may_take_long()
+
+    def will_read(self, blocks: int) -> None:
+        """Call this before reading blocks that are not cached. Raises NeedsThread."""
+        self._blocks_left -= blocks
+        if self._blocks_left < 0:
             self.may_take_long()
 
     @contextmanager

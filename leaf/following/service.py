@@ -16,6 +16,7 @@ from typing import Any, cast
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
+from alder_common.fragments.lookup_call import LookupCall
 from alder_common.fragments.own_changes import reads_own_changes
 from alder_common.interfaces.tiers import LeafClient
 from alder_common.store.options import StoreMemory
@@ -23,7 +24,6 @@ from alder_common.tasks.lanes import Workers
 from alder_common.tasks.supervisor import Supervisor
 from alder_common.telemetry.metrics import Cache, Sample
 from leaf.calls.activity import Activity
-from leaf.calls.brief_runs import BRIEF_S
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import describe_caches
@@ -78,7 +78,7 @@ class FollowingLeaves:
             self._tools,
             Activity(),
             settings,
-            BRIEF_S,
+            reads_on_loop=True,
         )
 
     async def start(self) -> None:
@@ -129,6 +129,10 @@ class _FollowingLeaf:
     def stamp(self, collection_id: int, shards: Sequence[int]) -> Hashable | None:
         is_served = self._here.shards.can_serve(collection_id, shards)
         return self._here.calls.stamp(collection_id, shards) if is_served else None
+
+    def look_up(self, call: LookupCall) -> FragmentAnswer | None:
+        is_served = self._here.shards.can_serve(call.collection_id, call.shards)
+        return self._here.calls.look_up(call) if is_served else None
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None

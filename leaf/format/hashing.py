@@ -5,17 +5,13 @@ harmless, because a query also checks the actual value of every row that it find
 indexes store the hashes on disk, so the hash function must never change.
 """
 
-from typing import Final
-
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import string_parts
 from leaf.compiled import page_loops
-from leaf.compiled.index_source import HASH_MULTIPLIER, HASH_SHIFT, HASHED_WORDS_MAX, hash_prefixes
-
-_WORD_BYTES: Final = 8
+from leaf.compiled.index_source import HASH_MULTIPLIER, HASH_SHIFT, hash_prefixes
 
 
 def hash_values(values: pa.Array) -> NDArray[np.uint32]:
@@ -26,21 +22,6 @@ def hash_values(values: pa.Array) -> NDArray[np.uint32]:
     state = (state ^ (state >> HASH_SHIFT)) * HASH_MULTIPLIER
     hashes: NDArray[np.uint32] = (state >> np.uint64(32)).astype(np.uint32)
     return hashes
-
-
-def hash_value(value: str | int) -> int:
-    """Like :func:`hash_values` for one value, for which numpy would take ten times as long."""
-    factor, every = int(HASH_MULTIPLIER), (1 << 64) - 1
-    if isinstance(value, int):
-        state = value * factor & every
-        return ((state ^ state >> 29) * factor & every) >> 32
-    data = value.encode()
-    state = len(data) * factor & every
-    for at in range(0, min(len(data), HASHED_WORDS_MAX * _WORD_BYTES), _WORD_BYTES):
-        state = (state ^ int.from_bytes(data[at : at + _WORD_BYTES], "little")) * factor & every
-        state ^= state >> 29
-    state = state * factor & every
-    return (state ^ state >> 29) >> 32
 
 
 def hash_strings(values: pa.Array) -> NDArray[np.uint32]:

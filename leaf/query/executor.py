@@ -5,6 +5,7 @@ The fragment is prepared (:mod:`leaf.query.prepared`) and planned
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
@@ -24,11 +25,14 @@ from leaf.query.engine_scan import (
     joined_rows,
 )
 from leaf.query.local_step import run_local_step
+from leaf.query.lookup import lookup_of
+from leaf.query.lookup_result import limit_of
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.operators import Run, filtering_of
 from leaf.query.shard_read import ShardAtCut
 from leaf.remote.reading import Context, Reading
 from leaf.scan.row_values import ValueReader
+from leaf.scan.unsupported import Unsupported
 from leaf.scan.word_conditions import INDEX_KINDS
 from leaf.segment.read_counts import ReadCounts
 from leaf.snapshot.partial_store import PartialStore
@@ -87,6 +91,13 @@ def run_fragment(
     if joined is not None:
         cancellation.may_take_long()
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
+    is_whole = except_at is None and record_range is None and joined is None and mode.point_lookup
+    if lookup := lookup_of(prepared, mode) if is_whole else None:
+        bound, limit = (prepared.terms, prepared.term_checks or ()), limit_of(fragment.selection)
+        with suppress(Unsupported):
+            result = lookup.run(dict(ordered), cut, bound, limit, tools, cancellation)
+            result.lookup = lookup
+            return result
     if except_at is not None or record_range is not None:
         mode, stored = replace(mode, memoise=False), {}
     if prepared.columns.projection.needs.causes:

@@ -11,7 +11,7 @@ which costs little. Its rows are read, the fewest first, only if scanning would 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial, reduce
-from typing import Final, cast
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,13 +22,15 @@ from alder_common.arrays.buffers import single_array, validity
 from alder_common.catalog import members
 from alder_common.fragments.merged_paths import field_path, merged_path
 from alder_common.sql import text_search
-from leaf.compiled.page_loops import Malformed
+from leaf.engine.duckdb_pool import Cancellation
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import Index
 from leaf.indexes import terms, zones
 from leaf.indexes.base import Candidates, ColumnIndex
 from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, of_ranges, union
 from leaf.indexes.search_values import SearchValues
+from leaf.query.search import ROWS_MAX, Search, SearchPlan
+from leaf.query.search_inputs import segments_to_search
 from leaf.rows.row_ids import Streams, is_id, parse_ids
 from leaf.scan.checks import Comparison
 from leaf.scan.conditions import (
@@ -39,11 +41,13 @@ from leaf.scan.conditions import (
     stored_values,
     values_for,
 )
-from leaf.segment.equalities import Equality
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.members import Members
 from leaf.segment.reader import Segment
 from leaf.segment.row_lookup import rows_with_ids
+from leaf.segment.segment_list import Segments
 from leaf.segment.segment_rows import raw_columns
+from leaf.snapshot.selection import SelectedRows
 
 ABSENT: Final = "absence"
 """The access path where no row of the segment has the field, or such a value."""
@@ -289,18 +293,15 @@ def _of_several(
         return None
     if zones.outcome(columns[0].meta.bounds, None, "in", values) is False:
         return None
+    plan = SearchPlan([Comparison(name, "in", values)], None, counts=False)
+    parts = segments_to_search(Segments([segment]), [0], frozenset(), None)
     try:
-        found = Equality(columns, sorted({*values}))
-    except Malformed:
+        with Search(plan, [values], None, Cancellation()) as search:
+            search.add(parts, ROWS_MAX, lambda part: SelectedRows(part, None), {})
+            rows = search.positions().astype(np.uint32)
+    except Unsupported:
         return None
-
-    def rows() -> RowSet:
-        try:
-            return of_numbers(found.positions([0]).astype(np.uint32))
-        except Malformed:
-            return cast(Candidates, segment.indexes(name)[0].find("in", values)).rows()
-
-    return Candidates(terms.PATH, found.counts[0], True, found.counts[0], rows)
+    return Candidates(terms.PATH, len(rows), True, len(rows), partial(of_numbers, rows))
 
 
 def _match_member(

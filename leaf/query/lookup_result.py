@@ -14,6 +14,7 @@ from alder.v1 import leaf_pb2
 from leaf.engine.projection import TABLE, engine_names, is_stored, projection, reads_lists
 from leaf.format.segment_meta import TEMPLATES
 from leaf.query.prepared import InputColumns, PreparedFragment
+from leaf.query.search_inputs import Order
 from leaf.remote.reading import CONTEXT
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
@@ -22,12 +23,14 @@ from leaf.scan.document_objects import DocumentParts, is_document_part
 from leaf.scan.lookup_values import BoundColumn
 from leaf.scan.member_fetch import StructLists
 from leaf.scan.row_fetch import BRIEF_VALUES, fetch_values, reading_rows
-from leaf.scan.row_values import ValueReader
+from leaf.scan.row_values import ValueReader, plain_column
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.selection import SelectedRows
+
+_NUMBERS: Final = "int:", "float:", "timestamp:", "date:", "_time"
 
 
 class Matched(NamedTuple):
@@ -116,6 +119,42 @@ def engine_columns(columns: InputColumns, names: tuple[str, ...]) -> RowColumns:
     return cast(RowColumns, found)
 
 
+class SortKeys:
+    """The ORDER BY of a selection. Raises Unsupported for keys that need DuckDB."""
+
+    def __init__(self, selection: leaf_pb2.Selection, columns: InputColumns) -> None:
+        orders: dict[str, leaf_pb2.RowOrder] = {}
+        for one in selection.orders:
+            orders.setdefault(one.column, one)
+        if not all(columns.reader(name).kind in TAGS for name in orders):
+            raise Unsupported
+        self.names: Final = [*orders]
+        self._nulls_first = [one.nulls_first for one in orders.values()]
+        self._directions = [
+            (name, "descending" if one.descending else "ascending") for name, one in orders.items()
+        ]
+        self.first: Final = first_order(selection, columns)
+
+    def sorted(self, keys: pa.Table, limit: int | None) -> NDArray[np.int64]:
+        """The indexes of the first rows, in order. Raises Unsupported for NaN."""
+        for column, nulls_first in zip(keys.columns, self._nulls_first, strict=True):
+            if column.null_count and nulls_first:
+                raise Unsupported
+            if column.type == pa.float64() and pc.any(pc.is_nan(column)).as_py():
+                raise Unsupported
+        places = np.asarray(pc.sort_indices(keys, sort_keys=self._directions))
+        return places[:limit].astype(np.int64)
+
+
+def first_order(selection: leaf_pb2.Selection, columns: InputColumns) -> Order | None:
+    """The first sort key of a selection, if a search can sort by it."""
+    for order in selection.orders[:1]:
+        binding = None if order.nulls_first else columns.by_name.get(order.column)
+        if (column := (binding and plain_column(binding)) or "").startswith(_NUMBERS):
+            return Order(column, order.descending, len(selection.orders) == 1)
+    return None
+
+
 class ResultColumns:
     """The columns and the order of a selection. All values of its WHERE share them."""
 
@@ -123,41 +162,27 @@ class ResultColumns:
         """Raises Unsupported for columns that need DuckDB."""
         self._selection = selection
         self.selected: Final = RowColumns(columns, selection.columns, for_engine=False)
-        self._orders: dict[str, leaf_pb2.RowOrder] = {}
-        for one in selection.orders:
-            self._orders.setdefault(one.column, one)
-        self._keys = RowColumns(columns, [*self._orders], for_engine=False)
-        if not all(columns.reader(name).kind in TAGS for name in self._orders):
-            raise Unsupported
-        self._sort_keys = [
-            (name, "descending" if one.descending else "ascending")
-            for name, one in self._orders.items()
-        ]
+        self._sort = SortKeys(selection, columns)
+        self._keys = RowColumns(columns, self._sort.names, for_engine=False)
 
     def table(self, found: Sequence[Matched], is_sorted: bool, reader: ValueReader) -> pa.Table:
         """The result. ``is_sorted``: the rows are the first by the first sort key, in order.
 
         Raises Unsupported, AlderError: CORRUPT, DEADLINE, LIMIT.
         """
-        if not (self._orders and found) or (is_sorted and len(self._selection.orders) == 1):
+        if not (self._sort.names and found) or (is_sorted and len(self._selection.orders) == 1):
             return self.selected.table(found, reader)
-        chosen = self._sorted(found, reader)
+        chosen = self._sort.sorted(self._keys.table(found, reader), limit_of(self._selection))
         if len(found) == 1 and isinstance(rows := found[0].rows, SegmentRows):
             return self.selected.table([Matched(rows.taken(chosen), found[0].streams)], reader)
         order = chosen.argsort()
         table = self.selected.table(take_rows(found, chosen[order]), reader)
         return table.take(pa.array(order.argsort()))
 
-    def _sorted(self, found: Sequence[Matched], reader: ValueReader) -> NDArray[np.int64]:
-        """The indexes of the top-N rows, in order. Raises Unsupported for NaN."""
-        keys, selection = self._keys.table(found, reader), self._selection
-        for column, one in zip(keys.columns, self._orders.values(), strict=True):
-            if column.null_count and one.nulls_first:
-                raise Unsupported
-            if column.type == pa.float64() and pc.any(pc.is_nan(column)).as_py():
-                raise Unsupported
-        places = np.asarray(pc.sort_indices(keys, sort_keys=self._sort_keys)).astype(np.int64)
-        return places[: selection.limit] if selection.HasField("limit") else places
+
+def limit_of(selection: leaf_pb2.Selection) -> int | None:
+    """The LIMIT of a selection, if it has one."""
+    return selection.limit if selection.HasField("limit") else None
 
 
 def result_columns(prepared: PreparedFragment) -> ResultColumns | None:

@@ -5,7 +5,7 @@ All operators give the same kind of result, so one can replace another, and test
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Any, Final
 
 import pyarrow as pa
 
@@ -84,7 +84,8 @@ class FragmentResult:
     ``build`` fills the kernels' caches for the next such fragment; it should run in the background.
     ``stepped`` is the result of its local step, if that has
     run; ``table`` then has only the rows that the step has not read. If there is an ``owner``,
-    nobody will ask for the same result once that is gone.
+    nobody will ask for the same result once that is gone. ``lookup`` has made the result, and can
+    do so for other values (:mod:`leaf.query.lookup`).
     """
 
     table: pa.Table
@@ -99,6 +100,7 @@ class FragmentResult:
     final_scans: Callable[[], tuple[leaf_pb2.ShardScan, ...]] | None = None
     stepped: pa.Table | None = None
     owner: object = None
+    lookup: Any = None
 
 
 @dataclass(frozen=True, slots=True)

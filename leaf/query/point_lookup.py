@@ -11,7 +11,7 @@ may fail, too many rows. DuckDB then runs the fragment.
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from typing import Final, cast
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -23,19 +23,21 @@ from leaf.query.index_filter import CandidateRows
 from leaf.query.lookup_result import (
     Matched,
     engine_columns,
+    first_order,
     join_segments,
     result_columns,
     take_rows,
 )
 from leaf.query.prepared import PreparedFragment
-from leaf.query.selective import NO_ROWS, Search, search_of
+from leaf.query.search_inputs import Order
 from leaf.query.shard_read import ShardAtCut
+from leaf.query.shard_search import NO_ROWS, ShardSearch, search_of
 from leaf.scan.checks import AnyElement, Check, ValueCheck
 from leaf.scan.list_reads import whole_batch
 from leaf.scan.lookup_values import flat_rows
 from leaf.scan.row_fetch import selections
 from leaf.scan.row_filter import RowCondition, RowFilter, all_of
-from leaf.scan.row_values import ValueReader, plain_column
+from leaf.scan.row_values import ValueReader
 from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
@@ -44,7 +46,6 @@ from leaf.snapshot.selection import Rows, SelectedRows, stored_column
 
 NEEDS_ENGINE: Final = "a condition needs DuckDB"
 _TOO_MANY: Final = "indexes leave too many rows"
-_NUMBERS: Final = ("int:", "float:", "timestamp:", "date:", "_time")
 _UNSEARCHED_ROWS_MAX: Final = 128
 """For more rows, it pays to look up the other terms, such as words, in each segment's indexes."""
 _HANDED_ROWS_MAX: Final = 256
@@ -64,7 +65,7 @@ class PointLookup:
         self._fragment = prepared.fragment
         self._flat = prepared.columns.projection.needs if prepared.columns.unnests else None
         self._terms_decide = prepared.terms_decide
-        self._searches: Sequence[Search] = ()
+        self._searches: Sequence[ShardSearch] = ()
         self._is_sorted = False
         selects = prepared.fragment.HasField("selection")
         self._result = result_columns(prepared) if selects else None
@@ -75,27 +76,28 @@ class PointLookup:
         """Sets ``found`` in all shards. False if they have no index that the loops can search."""
         prepared, selection = self._prepared, self._fragment.selection
         is_top_n = bool(selection.orders and selection.limit)
-        column = self._sort_column() if is_top_n and prepared.values_decide else ""
-        found = self._search(shards, column)
-        if found is None and column and self.estimate <= FEW_ROWS_MAX:
-            column, found = "", self._search(shards, "")  # A sort key may be NULL.
+        is_sorted = is_top_n and prepared.values_decide
+        order = first_order(selection, prepared.columns) if is_sorted else None
+        found = self._search(shards, order)
+        if found is None and order and self.estimate <= FEW_ROWS_MAX:
+            order, found = None, self._search(shards, None)
         if found == {}:
             return False
         # Top-N and scans can skip rows by the order of a column, and check conditions on codes.
-        accepts_many = column or (prepared.values_decide and not is_top_n)
+        accepts_many = order or (prepared.values_decide and not is_top_n)
         if found is None or not (accepts_many or sum(map(len, found.values())) <= FEW_ROWS_MAX):
             self._searches = ()
             prepared.has_many_rows |= self.estimate > FEW_ROWS_MAX
             if self.estimate:
                 raise Unsupported(f"the most selective index has at least {self.estimate} rows")
             raise Unsupported(_TOO_MANY if prepared.has_many_rows else "no index has the values")
-        self._is_sorted = bool(column)
+        self._is_sorted = bool(order)
         for shard in shards:
             shard.found = found.get(shard, NO_ROWS)
         return True
 
     def _search(
-        self, shards: Sequence[ShardAtCut], sort_column: str
+        self, shards: Sequence[ShardAtCut], order: Order | None
     ) -> dict[ShardAtCut, SegmentRows] | None:
         """The rows of the shards that have segments to read; None if they are too many."""
         prepared, rows_max = self._prepared, self._rows_max
@@ -108,33 +110,15 @@ class PointLookup:
             return {}
         if prepared.has_many_rows:
             return None
-        self._searches, self.estimate, found = cast("list[Search]", [*searches.values()]), 0, {}
+        self._searches, self.estimate, found = [*filter(None, searches.values())], 0, {}
+        stops = order or (prepared.values_decide and accepts_any_rows(self._fragment))
         for shard, search in zip(searches, self._searches, strict=True):
-            rows = self._search_shard(search, sort_column)
+            rows = search.rows(self._fragment.selection.limit if stops else None, order)
             self.estimate += search.estimate
             if rows is None:
                 return None
             found[shard] = rows
         return found
-
-    def _search_shard(self, search: Search, sort_column: str) -> SegmentRows | None:
-        selection = self._fragment.selection
-        if sort_column:
-            descending, alone = selection.orders[0].descending, len(selection.orders) == 1
-            return search.first(sort_column, descending, selection.limit, alone)
-        if not (self._prepared.values_decide and self._fragment.HasField("selection")):
-            return search.rows()
-        if self._result:
-            selected = self._result.selected
-            search.needed_later, search.requested_later = selected.stored, selected.needed
-        return search.rows(selection.limit if accepts_any_rows(self._fragment) else None)
-
-    def _sort_column(self) -> str:
-        """The stored column of the first sort key, if it has numbers and NULL is last; else ""."""
-        order = self._fragment.selection.orders[0]
-        binding = None if order.nulls_first else self._prepared.columns.by_name.get(order.column)
-        column = (binding and plain_column(binding)) or ""
-        return column if column.startswith(_NUMBERS) else ""
 
     def result(self, shards: Sequence[ShardAtCut], mode: FragmentMode) -> pa.Table:
         """The selected rows, or their count."""

@@ -48,7 +48,7 @@ class InputColumns:
     def __init__(
         self, bindings: Sequence[leaf_pb2.ColumnBinding], schemas: Sequence[Schema], keyed: bool
     ) -> None:
-        self._schemas = schemas  # Their ids are in the cache key, so they must stay alive.
+        self.schemas: Final = schemas  # Their ids are in the cache key, so they must stay alive.
         self.keyed: Final = keyed
         self.bindings: Final = bindings
         self.by_name: Final = {one.name: one for one in bindings}

@@ -40,7 +40,7 @@ from leaf.snapshot.selection import SelectedRows
 from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
 
-_BRIEF_TAIL_ROWS: Final = 1 << 17
+BRIEF_TAIL_ROWS: Final = 1 << 17
 
 
 class _Changed(NamedTuple):
@@ -81,8 +81,10 @@ class ShardAtCut:
         self.reading: Final = CONTEXT.get().reading
         """For the threads that scan, which may run after the fragment has returned."""
         self._visible = at = visibility_of(view, cut)
-        if not at.is_current or view.tail_rows > _BRIEF_TAIL_ROWS:
+        if not at.is_current or at.tail_rows > BRIEF_TAIL_ROWS:
             self.cancellation.may_take_long()
+        self.hidden_rows: Final = {} if hidden else at.derived
+        """Where a search keeps the rows of segments that it must not find."""
         self.number = number
         self.view = view
         self.stored = stored
@@ -205,7 +207,7 @@ class ShardAtCut:
         """Adds the blocks that were read from this shard's segments to its statistics."""
         if counts.read or counts.cached:
             own = self.view.segments.scope_set
-            self._pages_read += sum([n for scope, n in counts.read.items() if scope in own])
+            self._pages_read += counts.read_of(own)
             self._pages_cached += sum([n for scope, n in counts.cached.items() if scope in own])
 
     def scan(self, operators: Sequence[str] = ()) -> leaf_pb2.ShardScan:
@@ -220,7 +222,7 @@ class ShardAtCut:
         found = leaf_pb2.ShardScan(
             shard=self.number,
             operators=operators,
-            positions=_positions_of(self.view),
+            positions=positions_of(self.view),
             rows_total=self.rows_total,
             rows_candidate=self.rows_candidate,
             rows_scanned=self.rows_scanned,
@@ -265,7 +267,8 @@ def _changed_rows(
     return found
 
 
-def _positions_of(view: ShardView) -> common_pb2.PositionVector:
+def positions_of(view: ShardView) -> common_pb2.PositionVector:
+    """The positions of a snapshot, as a message that all queries share."""
     if (known := view.derived.get("positions")) is None:
         known = view.derived["positions"] = view.positions.to_proto()
     return cast(common_pb2.PositionVector, known)

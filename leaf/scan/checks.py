@@ -346,11 +346,12 @@ class TermChecks:
     def of(self, terms: Sequence[Condition]) -> list[Check] | None:
         """One check for each term; None if any term needs DuckDB."""
         try:
-            return [*map(self._check, terms)]
+            return [*map(self.one, terms)]
         except Unsupported:
             return None
 
-    def _check(self, term: Condition) -> Check:
+    def one(self, term: Condition) -> Check:
+        """The check of a term. Raises Unsupported if it needs DuckDB."""
         key = term.path, term.tags
         if key not in self._bindings:
             raise Unsupported

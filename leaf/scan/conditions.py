@@ -65,6 +65,10 @@ class Condition:
     branches: tuple[tuple[Condition, ...], ...] = ()
     skipped: tuple[str, ...] = ()
 
+    def with_values(self, values: tuple[Scalar, ...]) -> Condition:
+        """The same condition with other values."""
+        return Condition(self.path, self.operator, values, self.tags, (), self.skipped)
+
 
 def conditions(
     fragment: leaf_pb2.Fragment, comparable: Set[str] | None = None

@@ -84,6 +84,9 @@ class BoundColumn:
             self.needed[0] if is_stored_as_is and self._is_kind(column_type(self.needed[0])) else ""
         )
         """The stored column that has exactly these values, if there is one."""
+        is_copied = is_stored_as_is and column_type(self.needed[0]) == self.kind
+        self.copied: Final = self.needed[0] if is_copied and not derived_column(path) else ""
+        """Like ``stored``, but the elements of its lists may have another name."""
 
     def of(self, selected: SelectedRows, streams: Streams) -> pa.Array | pa.ChunkedArray:
         """The values of the selected rows. Raises AlderError(CORRUPT)."""

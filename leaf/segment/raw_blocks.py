@@ -130,9 +130,14 @@ def fetch(columns: Sequence[RawColumn], addresses: Sequence[int]) -> list[bytes]
     if not misses:
         return found
     pairs = list(zip(keys, found, strict=True))
-    by_key = {one.key >> BLOCK_BITS: one for one in columns}
-    loaded = load_blocks(partial(_load, by_key), sorted({key for key, one in pairs if one is None}))
+    loaded = load(columns, {key for key, one in pairs if one is None})
     return [loaded[key] if one is None else one for key, one in pairs]
+
+
+def load(columns: Iterable[RawColumn], keys: Iterable[int]) -> dict[int, bytes]:
+    """Reads and caches the blocks of some columns by their keys. Raises AlderError(CORRUPT)."""
+    by_key = {one.key >> BLOCK_BITS: one for one in columns}
+    return load_blocks(partial(_load, by_key), sorted(keys))
 
 
 def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes]:

@@ -1,7 +1,7 @@
 """Per-thread counts of how many blocks of each segment a query reads."""
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextvars import ContextVar
 
 from leaf.remote.reading import CONTEXT, Context
@@ -29,6 +29,10 @@ class ReadCounts:
         self.evicts = evicts
         self.read: dict[int, int] = defaultdict(int)
         self.cached: dict[int, int] = defaultdict(int)
+
+    def read_of(self, scopes: Container[int]) -> int:
+        """The blocks that were read from some segments."""
+        return sum([count for scope, count in self.read.items() if scope in scopes])
 
     def __enter__(self) -> ReadCounts:
         self._token = _current.set(self), self._reading and CONTEXT.set(self._reading)

@@ -73,6 +73,11 @@ class Segments(tuple[Segment, ...]):
         return np.fromiter(map(attrgetter("scope"), self), np.int64, len(self))
 
     @cached_property
+    def identity(self) -> bytes:
+        """Equal for lists of the same opened segments, and keeps none of them alive."""
+        return self.scopes.tobytes()
+
+    @cached_property
     def scope_set(self) -> frozenset[int]:
         """The scopes, as a set."""
         return frozenset(self.scopes.tolist())

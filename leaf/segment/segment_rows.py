@@ -12,16 +12,15 @@ from numpy.typing import NDArray
 
 from alder_common.catalog.members import LIST, list_path
 from leaf.compiled.page_loops import Malformed, zeros
-from leaf.compiled.page_source import BLOCK_BITS, PAGE_BITS, ROW_BITS, ROW_MASK
+from leaf.compiled.page_source import ROW_BITS, ROW_MASK
 from leaf.format.pages import PAGE_ROWS, UNDECODABLE
-from leaf.format.segment_meta import TEMPLATES, TERMS, ZONES, suffix
+from leaf.format.segment_meta import TEMPLATES, TERMS, suffix
 from leaf.format.shredding import member_type, table_of
 from leaf.format.skeletons import restored_rows, restored_without_columns
-from leaf.format.zonemap import Zones
 from leaf.remote.reading import CONTEXT
 from leaf.segment.columns import TOUCHED_SHARE
 from leaf.segment.page_reader import VALUES_MAX, Column, Positions, open_lists, read_values
-from leaf.segment.raw_blocks import ZONE_FIELDS, RawColumn, fetch
+from leaf.segment.raw_blocks import RawColumn
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 
@@ -70,16 +69,15 @@ class SegmentRows:
         parts = [rows + (at << ROW_BITS) for at, (_, rows) in enumerate(found)]
         return cls([one for one, _ in found], np.concatenate([np.empty(0, np.int64), *parts]))
 
+    @classmethod
+    def among(cls, segments: Sequence[Segment], positions: Positions) -> SegmentRows:
+        """The rows at some positions, with only those segments that have any."""
+        used, places = np.unique(positions >> ROW_BITS, return_inverse=True)
+        own = places << ROW_BITS | positions & ROW_MASK
+        return cls([*map(segments.__getitem__, used.tolist())], own)
+
     def __len__(self) -> int:
         return len(self.positions)
-
-    def __add__(self, other: SegmentRows) -> SegmentRows:
-        if not (len(self.positions) and len(other.positions)):
-            return self if len(self.positions) else other
-        moved = other.positions + (len(self.segments) << ROW_BITS)
-        return SegmentRows(
-            [*self.segments, *other.segments], np.concatenate([self.positions, moved])
-        )
 
     def taken(self, which: Positions | NDArray[np.bool_] | slice) -> SegmentRows:
         """Some of the rows, by their indexes or by a mask."""
@@ -95,24 +93,6 @@ class SegmentRows:
     def reading(self, names: Iterable[str]) -> AbstractContextManager[None]:
         """Announces that a ``with`` block reads these columns, for segments in object storage."""
         return reading_ahead(starmap(Step, self.by_segment()), names)
-
-    def zones(self, name: str) -> Zones | None:
-        """The zone of each row, in a column of numbers; None if some segment has no such zones."""
-        columns = raw_columns(self.segments, [name])
-        if not all(chain(*map(attrgetter("facts", "meta"), columns))):
-            return None
-        blocks = fetch(
-            columns, range(ZONES << PAGE_BITS, len(columns) << BLOCK_BITS, 1 << BLOCK_BITS)
-        )
-        every = np.frombuffer(b"".join(blocks), np.int64).reshape(-1, ZONE_FIELDS)
-        zones = (self.positions & ROW_MASK) // PAGE_ROWS
-        if len(blocks) > 1:
-            sizes = [0, *[len(one) // (8 * ZONE_FIELDS) for one in blocks]]
-            zones += np.add.accumulate(sizes)[self.positions >> ROW_BITS]
-        rows, nulls, known, lows, highs = every.take(zones, 0).T
-        if name.startswith("float:"):
-            lows, highs = lows.view(np.float64), highs.view(np.float64)
-        return Zones(rows, nulls, known != 0, lows, highs)
 
     def prefers_decoded(self, name: str) -> bool:
         """True if decoding a column costs less than picking the rows from its stored pages."""

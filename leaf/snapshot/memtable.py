@@ -138,6 +138,8 @@ class MemtableChunk:
         self._row_ids: Final = np.ascontiguousarray(table.column("_birth").to_numpy())
         self._bounds: dict[str, Zone] = {}
         self._members: TailMembers | None = None
+        self.described: Final[dict[int, tuple[bytes, object]]] = {}
+        """For the compiled loops: the description of a column, and what keeps its buffers alive."""
         begin = 0
         for part in parts:
             if part._members is not None:

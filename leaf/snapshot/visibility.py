@@ -7,9 +7,9 @@ segment's bitmap as it is, and adds the rows of the recent tombstones. An earlie
 archive and builds bitmaps of its own.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -62,10 +62,13 @@ class Visibility:
         # A snapshot keeps the visibility of its newest cut, so a reference to it would be a cycle.
         self.segments, self.streams, self.tombstones = view.segments, view.streams, view.tombstones
         self._chunks, self._erased = view.tail, view.erasures.hidden
+        self.tail_rows: Final = view.tail_rows
         self.ends: Final = ends
         self.oldest_us: Final = oldest_us
         self.needed: Mask | None = None
         """The segments that will be asked for, if known. An earlier cut reads only these."""
+        self.derived: Final[dict[Hashable, Any]] = {}
+        """What searches have computed for this cut."""
         self._archive = archive = view.tombstones.archive
         self.is_current = not archive.runs or bool(before(archive.last_deleters, ends).all())
         self._recent = [one for one in self._recent_rows() if len(one.row_ids)]

@@ -17,6 +17,7 @@ from tailer.decode.json import (
 )
 
 USES_VECTORS: Final = False
+WITH_LOCK: Final = ()
 HELPERS: Final = (
     *token_source.HELPERS,
     *scan_source.HELPERS,

@@ -28,6 +28,7 @@ from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
 from leaf.format import value_texts
 from leaf.format.mixed_templates import MixedTemplates
+from leaf.query.found_columns import FoundColumns
 from leaf.query.point_lookup import PointLookup
 from leaf.query.scan import Scan
 from leaf.scan.document_objects import DocumentParts
@@ -409,10 +410,15 @@ def test_top_n_builds_only_the_objects_that_it_returns(tmp_path, monkeypatch, co
     ):
         load(admin, [json.dumps(row).encode() for row in rows], 1)
         reads = calls_of(monkeypatch, DocumentParts, "read")
+        fetched, fetch = [], FoundColumns._fetch
+        monkeypatch.setattr(
+            FoundColumns, "_fetch", lambda *given: fetched.append(fetch(*given)) or fetched[-1]
+        )
         sql = f"SELECT page FROM {forms.EVENTS} WHERE u = 7 AND {condition} ORDER BY n, id LIMIT 3"
         found = [json.loads(page)["ms"] for (page,) in admin.execute(sql).fetchall()]
         assert found == ([7, 157, 207] if "NOT IN" in condition else [7, 107, 207])
-        assert sum(read.rows_count for _, read, *_ in reads) == 3
+        written = [one for arrays in fetched for one in arrays if one.type == pa.string()]
+        assert sum(read.rows_count for _, read, *_ in reads) + sum(map(len, written)) == 3
 
 
 @pytest.mark.parametrize("shards", [1, 2])

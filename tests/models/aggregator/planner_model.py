@@ -5,9 +5,10 @@ import asyncio
 from aggregator_model import NOW_US, LeafModel, ShardModel
 
 from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import StatementCache
-from aggregator.reads.plan import Plan, State
+from aggregator.reads.plan import State
 from aggregator.statement.assumptions import KnownSpellings
 from alder.catalog.model import Collection, Shard
 from alder.v1 import query_pb2
@@ -46,8 +47,8 @@ class Planning:
         fetched = set()
         while True:
             plan = await self.plans.plan(parsed, request, read, self._states, {})
-            if isinstance(plan, Plan):
-                return plan
+            if isinstance(plan, BoundPlan):
+                return plan.plan
             if plan.spellings <= fetched:
                 raise plan.error or AssertionError("the statement needs text statistics")
             fetched |= plan.spellings

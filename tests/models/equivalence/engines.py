@@ -158,7 +158,7 @@ class Alder:
         plan = await self._plans.plan(parsed, request, collections, store.states, {})
         if isinstance(plan, Missing):
             raise plan.error or AssertionError(f"the planner needs {plan}")
-        return plan
+        return plan.plan
 
     def _result(self, plan, store):
         with self._engine.session() as session:

@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.common_errors import corrupt
+from alder_common.compiled.interpreter import words_at
 from leaf.compiled import page_loops, source
 from leaf.format.pages import PAGE_ROWS, decode_page
 from leaf.segment import page_reader
@@ -32,6 +33,19 @@ def in_python(loop, *arguments):
     if result < 0:
         raise page_loops.Malformed
     return result
+
+
+def with_checked_indexes(loop):
+    """Replaces a compiled loop that takes the address of a run."""
+
+    def run(address, *integers):
+        try:
+            with np.errstate(over="ignore"):
+                return int(loop(words_at(address), *integers))
+        except (IndexError, ValueError) as error:
+            raise AssertionError from error
+
+    return run
 
 
 def plainly_decoded(page, kind, rows):

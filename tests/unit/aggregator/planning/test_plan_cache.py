@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from aggregator.planning import plan_cache
 from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
@@ -69,7 +70,7 @@ class Asking:
                 plan = await self.plans.plan(
                     known, request, {"c": COLLECTION}, {1: State({}, SCHEMA)}, {}
                 )
-                return plan if isinstance(plan, Plan) else repr(plan)
+                return plan.plan if isinstance(plan, BoundPlan) else repr(plan)
             except AlderError as error:
                 return f"{error.reason}: {error.message}"
 

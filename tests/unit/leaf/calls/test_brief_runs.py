@@ -25,10 +25,10 @@ def asked(tmp_path):
         yield shard
 
 
-def places(asked, statements, limit_s=60, shape_id=1):
+def places(asked, statements, uses_loop=True, shape_id=1):
     """For each statement, its number of rows and where it has been started."""
     workers = Workers(1, "test")
-    runs, loop_thread = BriefRuns(workers, limit_s), threading.get_ident()
+    runs, loop_thread = BriefRuns(workers, uses_loop), threading.get_ident()
 
     async def run(sql):
         if callable(sql):
@@ -108,8 +108,8 @@ def test_only_a_few_new_rows_are_read_on_the_loop(asked, monkeypatch, sql, rows)
     assert rows is None or {one[0] for one in found} == {rows}
 
 
-def test_a_slow_run_keeps_its_kind_off_the_loop(asked):
-    assert places(asked, ["select n from c where word = 'w4'"] * 2, 0) == [(10, "thread")] * 2
+def test_a_process_that_ingests_keeps_fragments_off_the_loop(asked):
+    assert places(asked, ["select n from c where word = 'w4'"] * 2, False) == [(10, "thread")] * 2
 
 
 def test_a_run_that_stops_at_any_announcement_leaves_the_caches_right(asked, monkeypatch):

@@ -6,7 +6,7 @@ import pytest
 from checked_loops import in_python
 
 from leaf.compiled import page_loops
-from leaf.format.hashing import hash_strings_wide, hash_value
+from leaf.format.hashing import hash_strings_wide
 
 
 def stored_hash(text):
@@ -28,4 +28,3 @@ def test_the_stored_hash_of_strings_is_the_same_in_every_way(monkeypatch, as_pyt
     if as_python:
         monkeypatch.setattr(page_loops, "run", in_python)
     assert [hash_strings_wide(one).tolist() for one in columns] == expected
-    assert [one >> 32 for one in expected[0]] == list(map(hash_value, texts))

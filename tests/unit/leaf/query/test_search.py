@@ -8,26 +8,38 @@ import numpy as np
 import pyarrow as pa
 import pytest
 import volume
-from asked_shard import asked_shard, calls_of, python_calls
-from checked_loops import in_python
+from asked_shard import asked_shard, calls_of, fragment_of, python_calls
+from checked_loops import in_python, with_checked_indexes
+from kernels_model import FIELDS
+from pyroaring import BitMap
 from shard_model import put, seal_now
 
 from alder_common.engine.prepared_connection import PreparedConnection
-from leaf.compiled import page_loops
+from leaf.compiled import fetch_source, page_loops, search_source
+from leaf.compiled.library import LIBRARY
 from leaf.engine import duckdb_pool
-from leaf.format.hashing import hash_value, hash_values
-from leaf.query import operators, selective
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.query import executor, found_columns, operators, search, shard_search
+from leaf.query.lookup import Lookup
 from leaf.query.scan import Scan
+from leaf.query.search_inputs import Parts
 from leaf.scan import row_fetch, row_values
+from leaf.scan.checks import Comparison
 from leaf.scan.threads import ScanThreads
-from leaf.segment import equalities, page_reader, segment_rows
+from leaf.scan.unsupported import Unsupported
+from leaf.segment import page_reader, raw_blocks, segment_rows
+from leaf.segment.dead_rows import DeadRows
 from leaf.segment.page_cache import PageCache
 from leaf.segment.raw_blocks import fetch
+from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.selection import SelectedRows
 
 SIZES = [9_000, 20_000, 40, 3_000, 1]
-ROWS = sum(SIZES) + 300
+ROWS = sum(SIZES) + 700
 COLUMNS = ["kind", "word", "n", "big", "few", "f", "flag", "mixed", "_id", "_time"]
 OTHERS = ["n > 9000", "n <= 12345", "f > 0.5", "kind <> 'a'", "few is null", "word >= 'é'"]
+OTHERS += ["few < 3.5", "few >= -2.5", "few <> 1.5", "f <= 0", "f is not null", "word like 'é1%'"]
+OTHERS += ["word < 'w'", "big > -9", "flag <> true", "n between 8190 and 8195"]
 HARDER = ["(kind = 'cc' or word like '%7%')", "n % 3 = 0", "mixed > 2"]
 SCAN = {"point_lookup": False, "kernels": False, "excluded_indexes": frozenset({"terms", "hashes"})}
 
@@ -61,7 +73,7 @@ def routes_of_large_collections(monkeypatch):
 def asked(tmp_path_factory):
     rng = random.Random(1)
     with asked_shard(tmp_path_factory.mktemp("selective")) as shard:
-        for part, size in enumerate([*SIZES, 300]):
+        for part, size in enumerate([*SIZES, 700]):
             first = len(shard.rows)
             shard.push([document(rng, first + n, part) for n in range(size)], seal=part < 5)
         yield shard
@@ -79,13 +91,13 @@ def statement(rng, rows):
     conditions = [equality(rng, rows) for _ in range(rng.choice([1, 1, 2]))]
     where = " and ".join(conditions + rng.sample(OTHERS, rng.choice([0, 0, 1, 2])))
     columns = ", ".join(rng.sample(COLUMNS, rng.randrange(1, 5)))
-    order = rng.choice(["n", "n desc", "few desc, n", "f, n desc", "big, n", "word, n"])
+    order = rng.choice(["n", "n desc", "few desc, n", "f, n desc", "big desc, n", "word, n"])
     ending = rng.choice(["", f"order by {order} limit {rng.choice([1, 7, 100])}"])
     return f"select {columns} from c where {where} {ending}", where
 
 
 def test_generated_searches_equal_a_scan_and_a_search_of_each_segment(asked, monkeypatch):
-    rng, searches = random.Random(2), calls_of(monkeypatch, selective.Search, "note_work")
+    rng, searches = random.Random(2), calls_of(monkeypatch, search.Search, "add")
     count = volume.cases(150)
     for _ in range(count):
         (sql, where), at = statement(rng, asked.rows), rng.choice([None, None, 9_000, 21_234])
@@ -94,13 +106,15 @@ def test_generated_searches_equal_a_scan_and_a_search_of_each_segment(asked, mon
         assert order(asked.ask(sql, at)) == expected, sql
         assert order(asked.ask(sql, at, point_lookup=False)) == expected, sql
         with monkeypatch.context() as patch:
-            patch.setattr(selective, "is_equality", lambda _: False)
+            patch.setattr(executor, "lookup_of", lambda *_: None)
+            assert order(asked.ask(sql, at)) == expected, sql
+            patch.setattr(shard_search, "is_equality", lambda _: False)
             assert order(asked.ask(sql, at)) == expected, sql
         matches = asked.ask(f"select n from c where {where}", at, **SCAN)
         assert asked.ask(f"select count(*) from c where {where}", at) == [(len(matches),)], where
         some = asked.ask(f"select n from c where {where} limit 5", at)
         assert len({*some} & {*matches}) == len(some) == min(5, len(matches)), where
-    assert len(searches) > 2 * count
+    assert len(searches) > 3 * count
 
 
 def test_duckdb_sees_only_the_candidates_and_runs_once(asked, monkeypatch):
@@ -199,6 +213,41 @@ def test_replaced_rows_are_neither_found_nor_counted(tmp_path):
             assert asked.ask("select n from c where _id = 'k7'") == [(newest["k7"],)]
 
 
+@pytest.mark.parametrize("containers", [1, 3, 5])
+def test_hidden_rows_are_dropped_in_every_form_of_a_bitmap(containers):
+    rng, size = random.Random(containers), containers * 65_536 - 9
+    chunk = MemtableChunk(0, pa.table({"_birth": np.arange(size), "int:k": np.arange(size) % 97}))
+    facts = page_loops.integers([chunk.number, id(chunk.described), size, 1, 0]).tobytes()
+    plan = search.SearchPlan([Comparison("int:k", "=", (0,))], None, counts=False)
+    for _ in range(volume.cases(40)):
+        hidden = BitMap()
+        for first in range(0, size, 65_536):
+            rows, begin = range(first, min(first + 65_536, size)), rng.randrange(60_000)
+            forms = [(), rng.sample(rows, 3_000), rng.sample(rows, 9_000), rows[begin:], rows[:970]]
+            hidden.update(rng.choice(forms))
+        if rng.random() < 0.7:
+            hidden.run_optimize()
+        visible, value = SelectedRows(chunk, None, DeadRows(hidden)), rng.randrange(97)
+        with search.Search(plan, [(value,)], None, Cancellation()) as run:
+            run.add(Parts([chunk], facts, None), 0, lambda _, own=visible: own, {})
+            assert run.positions().tolist() == [
+                row for row in range(value, size, 97) if row not in hidden
+            ]
+
+
+def test_a_column_without_an_index_is_searched_in_the_pages_of_its_zones(tmp_path):
+    with asked_shard(tmp_path) as asked:
+        # Pages that ascend with repeats, that have a NULL, and that do not ascend.
+        rows = [{"n": n, "big": n // 3 * 2 + (n > 16_384) * (n % 5)} for n in range(24_000)]
+        del rows[9_000]["big"]
+        asked.push(rows, seal=True)
+        for value in (-1, 0, 1, 5_460, 5_462, 6_000, 10_922, 12_003, 15_998, 99_999):
+            expected = [(one["n"],) for one in rows if one.get("big") == value]
+            assert asked.ask(f"select n from c where big = {value} order by n") == expected
+            assert asked.scan.rows_scanned == len(expected)
+        assert asked.ask("select n from c where _id = 'log/0/12345'") == [(12_345,)]
+
+
 def test_loops_stay_inside_malformed_blocks(asked, monkeypatch):
     rng, refused = random.Random(4), calls_of(monkeypatch, page_loops.Malformed, "__init__")
 
@@ -210,42 +259,70 @@ def test_loops_stay_inside_malformed_blocks(asked, monkeypatch):
             blocks[at] = bytes(data[: rng.choice([None, None, 1, len(data) // 2])])
         return blocks
 
-    monkeypatch.setattr(segment_rows.SegmentRows, "zones", lambda *_: None)
-    for module in (equalities, page_reader):
-        monkeypatch.setattr(module, "run", in_python)
-        monkeypatch.setattr(module, "fetch", damaged)
+    monkeypatch.setattr(page_reader, "run", in_python)
+    monkeypatch.setattr(page_reader, "fetch", damaged)
     segments = asked.shard.view.segments[:4]
     for _ in range(volume.cases(150)):
         rows = [(one, np.array(rng.sample(range(one.rows), 2))) for one in segments]
         names = ["string:word", "string:kind", "int:big", "int:n", "float:f", "bool:flag"]
         names += ["list<string>:tags"] * 2
         segment_rows.SegmentRows.of(rows).values(rng.sample(names, 2))
-        name, value = rng.choice(
-            [("string:word", "é7é7"), ("string:kind", "rare7"), ("int:few", 9), ("int:big", 9)]
-        )
-        columns = segment_rows.raw_columns(segments[:2], [name])
-        with suppress(page_loops.Malformed):
-            found = equalities.Equality(columns, [value])
-            if max(found.counts) < 1_000 and sum(getattr(found, "_begins", ())) < 5_000:
-                found.positions([0, 1])
-    assert len(refused) > volume.cases(20)
+    assert len(refused) > volume.cases(10)
 
 
-def test_one_value_has_the_hash_that_it_has_in_an_array():
+def test_the_search_and_the_fetch_stay_inside_malformed_blocks(asked, monkeypatch):
+    rng, refused = random.Random(4), calls_of(monkeypatch, search.Unreadable, "__init__")
+    cache, load = asked.shard.view.segments[0].blocks.cache, raw_blocks.load
+
+    def damaged(columns, keys):
+        blocks = load(columns, keys)
+        cache.clear()  # The run finds only what it has loaded itself.
+        key = rng.choice([*blocks])
+        if len(data := bytearray(blocks[key])) > 1 and rng.random() < 0.4:
+            data[rng.randrange(min(len(data), 24))] = rng.choice([0, 1, 2, 3, 9, 255])
+            blocks[key] = bytes(data[: rng.choice([None, None, 1, len(data) // 2])])
+        return blocks
+
+    monkeypatch.setattr(raw_blocks, "load", damaged)
+    monkeypatch.setattr(found_columns, "_read", lambda *_: pa.table({}))
+    for loop in (search_source.search, fetch_source.fetch):
+        monkeypatch.setitem(LIBRARY.functions, (loop,), with_checked_indexes(loop))
+    conditions = ["word = 'é7é7'", "kind = 'rare7' and f > 0", "big = -77", "few = 4000"]
+    conditions += ["kind = 'rare9' and flag = false", "kind = 'rare1' and list_contains(tags, 'x')"]
+    monkeypatch.setitem(FIELDS, "tags", frozenset({"list<string>"}))
+    for _ in range(volume.cases(80)):
+        columns = ", ".join(rng.sample(["word", "kind", "big", "f", "flag", "tags", "_doc"], 2))
+        fragment = fragment_of(f"select {columns} from c where {rng.choice(conditions)} limit 2")
+        views, tools = {0: asked.shard.view}, asked.tools
+        prepared = tools.prepared.get(fragment, [views[0].schema], False, 0)
+        lookup, bound = Lookup(prepared), (prepared.terms, prepared.term_checks)
+        cache.clear()
+        with suppress(Unsupported):
+            lookup.run(views, None, bound, 2, tools, Cancellation())
+    assert len(refused) > volume.cases(10)
+
+
+def test_a_sought_value_has_the_hash_that_it_has_in_a_column(tmp_path):
     rng = random.Random(5)
-    strings = ["", "\0", *("".join(rng.choices("aé\0𝄞", k=size)) for size in range(300))]
-    integers = [0, -1, -(1 << 63), (1 << 63) - 1, *(rng.getrandbits(63) for _ in range(50))]
-    for values in (strings, integers):
-        assert [*map(hash_value, values)] == hash_values(pa.array(values)).tolist()
+    strings = ["", *("".join(rng.choices("aé𝄞", k=size)) + f"{size}" for size in range(600))]
+    integers = [0, -1, 1 - (1 << 63), (1 << 63) - 1, *(rng.getrandbits(63) for _ in range(597))]
+    rows = [{"n": n, "word": strings[n], "big": integers[n]} for n in range(601)]
+    with asked_shard(tmp_path) as asked:
+        asked.push(rows, seal=True)
+        asked.push(rows)
+        for one in rows[:20] + rows[20::17]:
+            for where in (f"word = '{one['word']}'", f"big = {one['big']}"):
+                assert asked.ask(f"select n from c where {where}") == [(one["n"],)] * 2
+                assert asked.scan.rows_scanned < 20
 
 
 SIX = {
-    "select f from c where word = 'e{0}'": 200,
-    "select count(*) from c where few = {0}": 135,
-    "select n, kind, f from c where few = {0} order by n desc limit 20": 255,
-    "select n, word from c where few = {0} and kind = 'k1' order by n desc limit 10": 320,
-    "select kind, count(*), sum(n) from c where few = {0} and n >= 500 group by 1": 580,
-    "select n, word from c where big = {0}": 200,
+    "select f from c where word = 'e{0}'": 90,
+    "select count(*) from c where few = {0}": 90,
+    "select n, kind, f from c where few = {0} order by n desc limit 20": 95,
+    "select n, word from c where few = {0} and kind = 'k1' order by n desc limit 10": 115,
+    "select kind, count(*), sum(n) from c where few = {0} and n >= 500 group by 1": 490,
+    "select n, word from c where big = {0}": 90,
 }
 """Selective queries, each with the Python calls that it may make on a leaf."""
 

@@ -1,0 +1,58 @@
+"""Keeps the lookups of aggregators' plans, and runs them on the event loop for new values."""
+
+from collections.abc import Hashable, Mapping
+from operator import attrgetter, is_
+from typing import Final, NamedTuple
+
+from alder.errors import AlderError
+from alder_common.fragments.lookup_call import LookupCall
+from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
+from leaf.engine.duckdb_pool import Cancellation, NeedsThread
+from leaf.query.lookup import Lookup
+from leaf.query.model import FragmentResult, FragmentTools
+from leaf.scan.unsupported import Unsupported
+from leaf.snapshot.spellings import StoredSpellings
+from leaf.snapshot.view import ShardView
+
+_LOOKUPS_MAX: Final = 1 << 10
+_SCHEMA: Final = attrgetter("schema")
+_SEGMENTS: Final = attrgetter("segments.identity")
+
+
+class _Kept(NamedTuple):
+    """``segments`` is set if the plan assumes spellings, which these segments are known to have."""
+
+    lookup: Lookup
+    segments: Hashable
+
+
+class Lookups:
+    """Use it on one event loop only. A run reads up to ``blocks_max`` blocks from the disk."""
+
+    def __init__(self, tools: FragmentTools, spellings: StoredSpellings, blocks_max: int) -> None:
+        self._tools, self._spellings, self._blocks_max = tools, spellings, blocks_max
+        self._kept: LruCache[Hashable, _Kept] = LruCache(_LOOKUPS_MAX, Cache.LOOKUPS)
+
+    def keep(self, plan_id: int, views: Mapping[int, ShardView], lookup: Lookup) -> None:
+        """Remembers the lookup that has just run a plan's fragment over these snapshots."""
+        assumes = any(one.HasField("spellings") for one in lookup.columns.bindings)
+        segments = (*map(_SEGMENTS, views.values()),) if assumes else None
+        self._kept.put((plan_id, *views), _Kept(lookup, segments))
+
+    def run(self, call: LookupCall, views: Mapping[int, ShardView]) -> FragmentResult | None:
+        """The result; None if the whole fragment must run, which also reports any error."""
+        if (kept := self._kept.get((call.plan_id, *views))) is None:
+            return None
+        lookup, segments = kept
+        if not all(map(is_, map(_SCHEMA, views.values()), lookup.columns.schemas, strict=True)):
+            return None
+        try:
+            if segments:
+                if segments != (*map(_SEGMENTS, views.values()),):
+                    return None
+                self._spellings.check(views.values(), lookup.columns.bindings)
+            bound, brief = lookup.bind(call.values), Cancellation(True, self._blocks_max)
+            return lookup.run(views, call.cut, bound, call.limit, self._tools, brief)
+        except Unsupported, NeedsThread, AlderError, MemoryError:
+            return None

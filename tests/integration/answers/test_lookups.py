@@ -1,0 +1,127 @@
+"""A lookup is prepared once, and its later runs only bind values, but still see every change."""
+
+import json
+import random
+
+import duckdb
+import pytest
+import volume
+from asked_shard import calls_of
+from listening_server import listening
+
+from aggregator.gather.scatter import Scatter
+from alder.client import Error
+from alder_server.serve.standalone import StandaloneSettings
+from leaf.settings import LeafSettings
+
+NEWEST = "SELECT id, page FROM events WHERE u = ? ORDER BY n DESC, id LIMIT 3"
+
+
+@pytest.fixture
+def server(tmp_path):
+    settings = StandaloneSettings(leaf=LeafSettings(seal_rows=700, merge_factor=0))
+    with listening(tmp_path, auth=True, http=False, postgres=False, settings=settings) as running:
+        yield running
+
+
+def append(admin, rows):
+    token = admin.append("events", rows)
+    admin.execute("SELECT count(*) FROM events", min_positions=token).fetchall()
+
+
+def events(ids, n=0):
+    return [{"id": at, "u": f"u{at % 10}", "n": n + at, "page": {"ms": at}} for at in ids]
+
+
+def ids_of(connection, user):
+    return [at for at, _ in connection.execute(NEWEST, [user]).fetchall()]
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_later_runs_send_no_fragment(server, monkeypatch, shards):
+    with server.connect() as admin:
+        admin.execute(f"CREATE TABLE events (id bigint PRIMARY KEY) WITH (shards = {shards})")
+        append(admin, events(range(100)))
+        assert ids_of(admin, "u0") == [90, 80, 70]
+        fragments = calls_of(monkeypatch, Scatter, "look_up")
+        monkeypatch.setattr(Scatter, "run", None)
+        for user in range(1, 10):
+            assert ids_of(admin, f"u{user}") == [90 + user, 80 + user, 70 + user]
+        assert admin.execute(NEWEST.replace("3", "1"), ["u4"]).fetchall() == [(94, '{"ms":94}')]
+        assert ids_of(admin, "nobody") == []
+        assert len(fragments) == 11
+
+
+def test_later_runs_see_changes_of_rows_types_and_tables(server):
+    with server.connect() as admin:
+        admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")
+        append(admin, events(range(100)))
+        assert [ids_of(admin, "u1") for _ in range(2)] == [[91, 81, 71]] * 2
+        append(admin, events([11], n=1_000))
+        assert ids_of(admin, "u1") == [11, 91, 81]
+        admin.execute("DELETE FROM events WHERE id = 91")
+        assert ids_of(admin, "u1") == [11, 81, 71]
+        admin.execute("INSERT INTO events (id, u, n) VALUES (101, 'u1', 5000)")
+        assert ids_of(admin, "u1") == [101, 11, 81]
+        with admin.transaction():
+            admin.execute("DELETE FROM events WHERE id = 11")
+            assert [ids_of(admin, "u1") for _ in range(2)] == [[101, 81, 71]] * 2
+        append(admin, [{"id": 111, "u": "u1", "n": 4999.5}])
+        assert [ids_of(admin, "u1") for _ in range(2)] == [[101, 111, 81]] * 2
+        admin.execute("DROP TABLE events")
+        with pytest.raises(Error, match="events"):
+            ids_of(admin, "u1")
+        admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")
+        append(admin, events(range(15)))
+        assert [ids_of(admin, "u1") for _ in range(2)] == [[11, 1]] * 2
+
+
+USERS = [f"u{number}" for number in range(12)]
+CONDITIONS = {
+    "u = ?": lambda rng: [f"u{rng.randrange(12)}"],
+    "id = ?": lambda rng: [rng.randrange(1_500)],
+    "u IN (?, ?) AND n >= ?": lambda rng: [
+        *(f"u{rng.randrange(9)}" for _ in "ab"),
+        rng.random() * 50,
+    ],
+    "k = ? AND f < ?": lambda rng: [rng.randrange(40), rng.randrange(-5, 5)],
+    "u = ? AND k <> ? AND f IS NOT NULL": lambda rng: [f"u{rng.randrange(9)}", rng.randrange(40)],
+}
+ENDINGS = (
+    "ORDER BY id",
+    "ORDER BY n DESC, id LIMIT {limit}",
+    "ORDER BY f, id DESC LIMIT {limit} OFFSET {offset}",
+    "ORDER BY u DESC, id LIMIT {limit}",
+)
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+def test_generated_lookups_beside_upserts_equal_duckdb(server, shards):
+    rng = random.Random(shards)
+    with server.connect() as admin, duckdb.connect() as reference:
+        admin.execute(f"CREATE TABLE events (id bigint PRIMARY KEY) WITH (shards = {shards})")
+        columns = "id BIGINT, u VARCHAR, k BIGINT, n BIGINT, f DOUBLE, tags VARCHAR[], page JSON"
+        reference.execute(f"CREATE TABLE events ({columns}, PRIMARY KEY (id))")
+        for round_number in range(volume.cases(20)):
+            rows = [
+                {"id": at, "u": f"u{rng.randrange(11)}", "k": rng.randrange(40)}
+                | {
+                    "n": rng.randrange(50),
+                    "f": rng.choice([None, rng.random() * 9 - 4]),
+                }
+                | {"tags": rng.sample(["a", "é", ""], rng.randrange(3)), "page": {"ms": -at}}
+                for at in rng.sample(range(1_500), 900 if round_number % 2 == 0 else 40)
+            ]
+            append(admin, rows)
+            page = (json.dumps(row["page"], separators=",:") for row in rows)
+            listed = [[*[*row.values()][:-1], text] for row, text in zip(rows, page, strict=True)]
+            marks = ", ".join(["(?, ?, ?, ?, ?, ?, ?)"] * len(rows))
+            values = [value for row in listed for value in row]
+            reference.execute(f"INSERT OR REPLACE INTO events VALUES {marks}", values)
+            for condition, draw in CONDITIONS.items():
+                for ending in (*ENDINGS, ""):
+                    selected = "id, u, f, tags, page" if ending else "count(*)"
+                    rest = ending.format(limit=rng.randrange(1, 9), offset=rng.randrange(3))
+                    sql = f"SELECT {selected} FROM events WHERE {condition} {rest}"
+                    expected = reference.execute(sql, given := draw(rng)).fetchall()
+                    assert admin.execute(sql, given).fetchall() == expected, (sql, given)
