@@ -6,11 +6,14 @@ documents and objects. The general readers make all others.
 
 import ctypes
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import lru_cache
 from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
 
+from alder.catalog.paths import split
 from alder_common.arrays.buffers import single_array
 from alder_common.compiled.interpreter import key_of
 from leaf.compiled import fetch_source as loop
@@ -20,16 +23,18 @@ from leaf.compiled.page_loops import zeros
 from leaf.compiled.page_source import ROW_BITS, ROW_MASK
 from leaf.compiled.search_source import FOUND
 from leaf.compiled.value_source import ADDRESS, MISSED
+from leaf.format.json_objects import UnsureError, object_text
 from leaf.format.segment_meta import TEMPLATES
 from leaf.format.value_texts import string_bytes
 from leaf.query.lookup_result import Matched, RowColumns
 from leaf.query.prepared import InputColumns
 from leaf.query.search import Search, TooMany, Unreadable
-from leaf.query.search_inputs import JSON_MARK, name_of, number_of
+from leaf.query.search_inputs import JSON_MARK, Part, name_of, number_of
 from leaf.rows.row_ids import Streams
 from leaf.scan.document_objects import DocumentParts, is_document_part
 from leaf.scan.row_fetch import BRIEF_VALUES
 from leaf.scan.row_values import ValueReader
+from leaf.segment.documents import DOCUMENTS
 from leaf.segment.page_reader import Positions
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
@@ -42,6 +47,7 @@ _KINDS: Final = {
     pa.string(): loop.TEXT,
 }
 _COMPILED: Final = "string:", "int:", "float:", "bool:", "timestamp:", "date:", "list<", "_"
+_PARSED_BYTES_MAX: Final = 2 << 10
 _FIRST_BYTES: Final = 16 << 10
 _BRIEF_BYTES: Final = 1 << 20
 _BYTES_MAX: Final = 32 << 20
@@ -139,7 +145,11 @@ def _supply(
     """Gives the loop the JSON of rows that it can't fill in."""
     by_path: dict[int, list[int]] = {}
     for part, number, row in odd:
-        by_path.setdefault(number, []).append(part << ROW_BITS | row)
+        text, position = _cut_out(search.parts[part], number, row), part << ROW_BITS | row
+        if text is None:
+            by_path.setdefault(number, []).append(position)
+        else:
+            search.held[_supplied_key(number, position)] = (text,)
     for number, listed in by_path.items():
         path, positions = name_of(number).removeprefix(JSON_MARK), np.array(listed)
         for _, rows, indexes in _by_part(search, positions, [0] * len(search.parts)):
@@ -148,7 +158,28 @@ def _supply(
                 single_array(column.fill_null("") if column.null_count else column)
             )
             for position, text in zip(positions[indexes].tolist(), texts, strict=True):
-                search.held[key_of(-(number << 1), loop.SUPPLIED | position)] = (text,)
+                search.held[_supplied_key(number, position)] = (text,)
+
+
+def _supplied_key(path: int, position: int) -> int:
+    return key_of(-(path << 1), loop.SUPPLIED | position)
+
+
+def _cut_out(part: Part, path: int, row: int) -> bytes | None:
+    """The JSON at a path in a small document of the live tail, which has no templates."""
+    if isinstance(part, Segment) or (document := part.document(row)) is None:
+        return None
+    if not (keys := _keys_of(path)):
+        return document
+    with suppress(UnsureError):
+        return (object_text(document, keys) or b"") if len(document) <= _PARSED_BYTES_MAX else None
+    return None
+
+
+@lru_cache(1 << 10)
+def _keys_of(number: int) -> Sequence[str]:
+    path = name_of(number).removeprefix(JSON_MARK)
+    return () if path == DOCUMENTS else split(path)
 
 
 def _by_part(

@@ -163,6 +163,15 @@ class MemtableChunk:
         column = self.columns.column(name)
         return column if rows is None else column.take(pa.array(rows))
 
+    def document(self, row: int) -> bytes | None:
+        """The text of one row's document; None if it has none, or the chunk has typed rows."""
+        text = None if self._documents is None else self._documents[row].as_buffer()
+        return None if text is None else bytes(text)
+
+    @cached_property
+    def _documents(self) -> pa.ChunkedArray | None:
+        return self.columns.column("_doc") if self.has("_doc") and not self.has(LAYOUTS) else None
+
     def members(self, field: str) -> Members:
         """The members of a field's lists. The chunk need not have the field."""
         self._members = self._members or TailMembers(self.columns)
