@@ -339,7 +339,8 @@ async def rollup_scans(
 
 def _is_plain(run: Run, at: Cut) -> bool:
     """True if a query reads the rows at a cut, and leaves the way to the leaves."""
-    is_steered = run.request.no_direct_lookup or run.request.no_index_kinds
+    request = run.request
+    is_steered = request.no_direct_lookup or request.no_code_kernels or request.no_index_kinds
     reads_others = at.except_at or run.record_ranges or run.may_read_stored or OWN_CHANGES.get()
     return not (is_steered or reads_others)
 

@@ -28,7 +28,6 @@ from aggregator.statement.placeholders import (
     Placeholder,
     ValuesNeeded,
 )
-from alder_common.fragments.physical_plan import counts_rows
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Expression, Node, Query
 
@@ -113,7 +112,8 @@ def _may_be_lookup(plan: Plan) -> bool:
         return False
     read = plan.reads[0]
     is_plain = not (read.search or read.distinct_column or read.any_groups)
-    selects = read.fragment.HasField("selection") or counts_rows(read.fragment)
+    groups = read.fragment.HasField("aggregation") and not read.fragment.aggregation.top.result
+    selects = read.fragment.HasField("selection") or groups
     return bool(is_plain and selects and read.fragment.terms and read.fragment.terms_exact)
 
 

@@ -11,6 +11,7 @@ from alder_common.telemetry.metrics import Cache
 from leaf.engine.duckdb_pool import Cancellation, NeedsThread
 from leaf.query.lookup import Lookup
 from leaf.query.model import FragmentResult, FragmentTools
+from leaf.query.search import TooMany
 from leaf.scan.unsupported import Unsupported
 from leaf.snapshot.spellings import StoredSpellings
 from leaf.snapshot.view import ShardView
@@ -33,6 +34,8 @@ class Lookups:
     def __init__(self, tools: FragmentTools, spellings: StoredSpellings, blocks_max: int) -> None:
         self._tools, self._spellings, self._blocks_max = tools, spellings, blocks_max
         self._kept: LruCache[Hashable, _Kept] = LruCache(_LOOKUPS_MAX, Cache.LOOKUPS)
+        self._large: LruCache[Hashable, None] = LruCache(_LOOKUPS_MAX)
+        """The plans and values with too many rows, which a dashboard would ask for again."""
 
     def keep(self, plan_id: int, views: Mapping[int, ShardView], lookup: Lookup) -> None:
         """Remembers the lookup that has just run a plan's fragment over these snapshots."""
@@ -44,7 +47,9 @@ class Lookups:
         """The result; None if the whole fragment must run, which also reports any error."""
         if (kept := self._kept.get((call.plan_id, *views))) is None:
             return None
-        lookup, segments = kept
+        (lookup, segments), key = kept, (call.plan_id, *views, call.limit, *call.values)
+        if key in self._large:
+            return None
         if not all(map(is_, map(_SCHEMA, views.values()), lookup.columns.schemas, strict=True)):
             return None
         try:
@@ -54,5 +59,7 @@ class Lookups:
                 self._spellings.check(views.values(), lookup.columns.bindings)
             bound, brief = lookup.bind(call.values), Cancellation(True, self._blocks_max)
             return lookup.run(views, call.cut, bound, call.limit, self._tools, brief)
-        except Unsupported, NeedsThread, AlderError, MemoryError:
+        except (Unsupported, NeedsThread, AlderError, MemoryError) as refusal:
+            if isinstance(refusal, TooMany):
+                self._large.put(key, None)
             return None

@@ -5,7 +5,6 @@ The fragment is prepared (:mod:`leaf.query.prepared`) and planned
 """
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
@@ -29,6 +28,7 @@ from leaf.query.lookup import lookup_of
 from leaf.query.lookup_result import limit_of
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.operators import Run, filtering_of
+from leaf.query.search import TooMany
 from leaf.query.shard_read import ShardAtCut
 from leaf.remote.reading import Context, Reading
 from leaf.scan.row_values import ValueReader
@@ -92,10 +92,15 @@ def run_fragment(
         cancellation.may_take_long()
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
     is_whole = except_at is None and record_range is None and joined is None and mode.point_lookup
-    if lookup := lookup_of(prepared, mode) if is_whole else None:
+    has_rollups = any(one.kept for one in stored.values())
+    may_group = mode.defers_builds and requested is NONE_REQUESTED and not has_rollups
+    if lookup := lookup_of(prepared, mode, may_group) if is_whole else None:
         bound, limit = (prepared.terms, prepared.term_checks or ()), limit_of(fragment.selection)
-        with suppress(Unsupported):
+        try:
             result = lookup.run(dict(ordered), cut, bound, limit, tools, cancellation)
+        except Unsupported as refusal:
+            prepared.is_large_lookup = isinstance(refusal, TooMany)
+        else:
             result.lookup = lookup
             return result
     if except_at is not None or record_range is not None:

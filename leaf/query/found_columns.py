@@ -59,6 +59,7 @@ class FoundColumns:
     def __init__(self, columns: InputColumns, names: Sequence[str]) -> None:
         self._all = RowColumns(columns, names, for_engine=False)
         self._schema = self._all.schema
+        self._empty = self._schema.empty_table()
         self._outputs, self._kinds = zeros(0), list[pa.DataType]()
         self._paths: list[int] = []
         self._other_places = []
@@ -88,8 +89,8 @@ class FoundColumns:
 
         Raises TooMany, NeedsThread, and AlderError: CORRUPT, DEADLINE, LIMIT.
         """
-        if not search.run[FOUND]:
-            return self._schema.empty_table()
+        if not (search.run[FOUND] and len(self._schema)):
+            return self._empty
         try:
             arrays = self._fetch(search, reader) if self._kinds else []
         except Unreadable:

@@ -1,8 +1,8 @@
 """A lookup: a fragment that an index search and a fetch answer, prepared once for all its values.
 
-It selects or counts rows by conditions on stored values, of which one is an equality. A run binds
-the values, and searches the segments and live tails of all shards (:mod:`leaf.query.search`). If
-the rows turn out to be many, the operators run the fragment (:mod:`leaf.query.operators`).
+It selects or aggregates rows by conditions on stored values, of which one is an equality. A run
+binds the values, and searches the segments and live tails of all shards (:mod:`leaf.query.search`).
+If the rows turn out to be many, the operators run the fragment (:mod:`leaf.query.operators`).
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,15 +10,14 @@ from functools import partial
 from typing import Final, cast
 
 import orjson
-import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.v1 import leaf_pb2
-from alder_common.arrays.buffers import integer_array
 from alder_common.fragments.physical_plan import FEW_ROWS_MAX, FragmentMode, Operator, counts_rows
 from leaf.compiled import search_source as loop
 from leaf.compiled.value_source import HITS
 from leaf.engine.duckdb_pool import Cancellation
+from leaf.query.few_groups import FewGroups
 from leaf.query.found_columns import FoundColumns
 from leaf.query.index_filter import BIRTHS, IndexScope
 from leaf.query.lookup_result import SortKeys
@@ -44,6 +43,7 @@ from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import ReadCounts
 from leaf.snapshot.view import ShardView
 
+_GROUPED_ROWS_MAX: Final = 1 << 12
 _BY_ID: Final = Comparison("_birth", "in", ())
 _FETCHED: Final = f"{Operator.LOOKUP}: few rows are left"
 
@@ -60,11 +60,13 @@ class Lookup:
         compiled = [one for one in checks if isinstance(one, ValueCheck) and is_compiled(one)]
         if len(compiled) < len(fragment.terms) or not any(map(is_equality, compiled)):
             raise Unsupported
-        self._counts = [one.name for one in fragment.aggregation.aggregates]
+        is_selection = fragment.HasField("selection")
+        self._groups = None if is_selection else FewGroups(fragment.aggregation, columns)
+        names = self._groups.names if self._groups else fragment.selection.columns
         self._sort = SortKeys(fragment.selection, columns)
         self._keys = FoundColumns(columns, self._sort.names)
-        self._selected = FoundColumns(columns, fragment.selection.columns)
-        self._plan = SearchPlan(compiled, self._sort.first, counts=bool(self._counts))
+        self._selected = FoundColumns(columns, names)
+        self._plan = SearchPlan(compiled, self._sort.first, counts=not (is_selection or names))
         self._is_by_id = _BY_ID in compiled
 
     def bind(self, texts: Sequence[tuple[str, ...]]) -> tuple[list[Condition], list[Check]]:
@@ -72,7 +74,8 @@ class Lookup:
         terms, checks = [*self._terms], [*self._checks]
         for at, own in enumerate(texts):
             if own != self._texts[at]:
-                terms[at] = terms[at].with_values((*map(orjson.loads, own),))
+                values = [one for one in map(orjson.loads, own) if one is not None]
+                terms[at] = terms[at].with_values((*values,))
                 checks[at] = self.columns.checks.one(terms[at])
         return terms, checks
 
@@ -93,10 +96,13 @@ class Lookup:
         order, columns = self._plan.order, self.columns
         fields, keyed, threads = columns.fields, columns.keyed, tools.threads
         reader = partial(ValueReader, tools.engine, fields, keyed, cancellation, threads=threads)
-        is_any = not self._sort.names
+        enough = limit if order or not self._sort.names else None
+        rows_max = _GROUPED_ROWS_MAX if self._groups else FEW_ROWS_MAX
+        if not order:
+            enough = min(enough or ROWS_MAX, rows_max + 1)
         with (
             ReadCounts(loader=lambda load, keys: reader().load(load, keys)) as counts,
-            Search(self._plan, values, limit if order or is_any else None, cancellation) as search,
+            Search(self._plan, values, enough, cancellation) as search,
         ):
             streams: list[Streams] = []
             scans = []
@@ -104,15 +110,13 @@ class Lookup:
                 scans.append(self._search_shard(search, number, view, cut, terms))
                 streams += [view.streams] * (len(search.parts) - len(streams))
             run, hits = search.run, search.run[HITS]
-            if self._counts:
-                count = integer_array([run[loop.COUNTED]])
-                table = pa.Table.from_arrays([count] * len(self._counts), self._counts)
-            elif run[loop.FOUND] > FEW_ROWS_MAX:
+            if run[loop.FOUND] > rows_max:
                 raise TooMany
-            else:
-                if run[loop.FOUND] > 1 and not is_any and (run[loop.HAS_TIES] or not order):
-                    search.keep(self._sort.sorted(self._keys.table(search, streams, reader), limit))
-                table = self._selected.table(search, streams, reader)
+            if run[loop.FOUND] > 1 and self._sort.names and (run[loop.HAS_TIES] or not order):
+                search.keep(self._sort.sorted(self._keys.table(search, streams, reader), limit))
+            table = self._selected.table(search, streams, reader)
+        if self._groups:
+            table = self._groups.table(table, run[loop.FOUND] + run[loop.COUNTED])
         scans[0].pages_cached += run[HITS] - hits  # The fetch does not count by shard.
         for scan, view in zip(scans, views.values(), strict=True) if counts.read else ():
             scan.pages_read = counts.read_of(view.segments.scope_set)
@@ -158,20 +162,26 @@ def _values_of(check: Check, views: Mapping[int, ShardView]) -> Sequence[Scalar]
     return parse_ids(ids, view.streams).tolist() or [-1]
 
 
-def lookup_of(prepared: PreparedFragment, mode: FragmentMode) -> Lookup | None:
-    """The lookup that fragments share if they differ only in their values; None if it is none."""
+def lookup_of(prepared: PreparedFragment, mode: FragmentMode, may_group: bool) -> Lookup | None:
+    """The lookup that fragments share if they differ only in their values; None if it is none.
+
+    Without ``may_group``, an aggregate other than a count is left to the operators.
+    """
     fragment, columns = prepared.fragment, prepared.columns
     is_plain = not (fragment.inputs or fragment.key_filters or columns.watched or columns.unnests)
     selects = fragment.HasField("selection") and not mode.hands_over
-    if not (is_plain and (selects or counts_rows(fragment)) and prepared.term_checks):
+    groups = fragment.HasField("aggregation") and mode.kernels and may_group
+    if not (is_plain and (selects or groups or counts_rows(fragment)) and prepared.term_checks):
         return None
-    if fragment.HasField("estimate") or mode.explains or mode.excluded_indexes:
+    is_other = fragment.HasField("estimate") or mode.explains or mode.excluded_indexes
+    if is_other or prepared.is_large_lookup:
         return None
-    shape = leaf_pb2.Fragment(selection=fragment.selection)
+    shape = leaf_pb2.Fragment(selection=fragment.selection, aggregation=fragment.aggregation)
+    shape.aggregation.ClearField("conditions")
+    shape.aggregation.ClearField("top")
     shape.selection.ClearField("limit")
     terms = [(one.path, one.operator, len(one.values)) for one in prepared.terms]
-    names = [one.name for one in fragment.aggregation.aggregates]
-    key = Lookup, shape.SerializeToString(), *terms, *names
+    key = Lookup, shape.SerializeToString(), *terms
     if (found := columns.derived.get(key)) is None:
         try:
             found = Lookup(prepared)

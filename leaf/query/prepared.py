@@ -106,6 +106,8 @@ class PreparedFragment:
         self._ranges: list[Ranges | None] = []
         self.has_many_rows = False
         """True once the index search has left too many rows."""
+        self.is_large_lookup = False
+        """True once a lookup has found too many rows for itself."""
         is_exact = fragment.terms_exact and len(self.terms) == len(fragment.terms)
         self.terms_decide: Final = self._terms_include_keys() if self._keys else is_exact
         """True if a row that meets all index terms also passes the WHERE and the key filters."""

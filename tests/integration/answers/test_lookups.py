@@ -79,6 +79,7 @@ def test_later_runs_see_changes_of_rows_types_and_tables(server):
 USERS = [f"u{number}" for number in range(12)]
 CONDITIONS = {
     "u = ?": lambda rng: [f"u{rng.randrange(12)}"],
+    "k IN (?, NULL)": lambda rng: [rng.randrange(40)],
     "id = ?": lambda rng: [rng.randrange(1_500)],
     "u IN (?, ?) AND n >= ?": lambda rng: [
         *(f"u{rng.randrange(9)}" for _ in "ab"),
@@ -92,6 +93,13 @@ ENDINGS = (
     "ORDER BY n DESC, id LIMIT {limit}",
     "ORDER BY f, id DESC LIMIT {limit} OFFSET {offset}",
     "ORDER BY u DESC, id LIMIT {limit}",
+)
+STATEMENTS = (
+    *(f"SELECT id, u, f, tags, page FROM events WHERE {{where}} {one}" for one in ENDINGS),
+    "SELECT count(*) FROM events WHERE {where}",
+    "SELECT count(f), sum(n), min(f), max(id), count(*) FROM events WHERE {where}",
+    "SELECT u, k, count(*), sum(id), max(f) FROM events WHERE {where} GROUP BY ALL ORDER BY 1, 2",
+    "SELECT n, count(f) FROM events WHERE {where} GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}",
 )
 
 
@@ -119,9 +127,8 @@ def test_generated_lookups_beside_upserts_equal_duckdb(server, shards):
             values = [value for row in listed for value in row]
             reference.execute(f"INSERT OR REPLACE INTO events VALUES {marks}", values)
             for condition, draw in CONDITIONS.items():
-                for ending in (*ENDINGS, ""):
-                    selected = "id, u, f, tags, page" if ending else "count(*)"
-                    rest = ending.format(limit=rng.randrange(1, 9), offset=rng.randrange(3))
-                    sql = f"SELECT {selected} FROM events WHERE {condition} {rest}"
+                for text in STATEMENTS:
+                    limit, offset = rng.randrange(1, 9), rng.randrange(3)
+                    sql = text.format(where=condition, limit=limit, offset=offset)
                     expected = reference.execute(sql, given := draw(rng)).fetchall()
                     assert admin.execute(sql, given).fetchall() == expected, (sql, given)

@@ -28,6 +28,7 @@ from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
 from leaf.format import value_texts
 from leaf.format.mixed_templates import MixedTemplates
+from leaf.query import lookup
 from leaf.query.found_columns import FoundColumns
 from leaf.query.point_lookup import PointLookup
 from leaf.query.scan import Scan
@@ -437,6 +438,7 @@ def test_a_repeated_aggregate_is_not_searched_again_and_sees_changes(tmp_path, m
     ):
         admin.execute(f"CREATE TABLE events (id bigint) WITH (key = 'id', shards = {shards})")
         searches = calls_of(monkeypatch, PointLookup, "search")
+        monkeypatch.setattr(lookup, "_GROUPED_ROWS_MAX", -1)  # As if the rows were many.
 
         def append_and_compare(changed):
             rows.update({row["id"]: row for row in changed})

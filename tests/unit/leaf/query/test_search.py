@@ -3,6 +3,7 @@
 import random
 from contextlib import closing, suppress
 from dataclasses import replace
+from itertools import product
 
 import numpy as np
 import pyarrow as pa
@@ -183,14 +184,17 @@ def test_groups_of_few_rows_equal_those_of_a_scan(asked, monkeypatch):
     for _ in range(volume.cases(40)):
         where, key = statement(rng, asked.rows)[1], rng.choice(["kind", "few", "flag"])
         sql = f"select {key}, count(*), sum(n), count(word) from c where {where} group by 1"
-        for at in (None, None, 21_234):
+        for at, may_look_up in product((None, None, 21_234), (True, False)):
             groups = {}
             for value, n, word in asked.ask(
                 f"select {key}, n, word from c where {where}", at, **SCAN
             ):
                 groups[value] = groups.get(value, 0) + np.array([1, n, word is not None])
-            found = asked.ask(sql, at, defers_builds=True)
-            if asked.scan.operators[-1].startswith("kernels:"):
+            with monkeypatch.context() as patch:
+                if not may_look_up:
+                    patch.setattr(executor, "lookup_of", lambda *_: None)
+                found = asked.ask(sql, at, defers_builds=True)
+            if asked.scan.operators[-1].startswith(("kernels:", "direct lookup:")):
                 assert len(found) == len(groups), sql
                 assert {*found} == {(value, *own.tolist()) for value, own in groups.items()}, sql
     assert len(copies) > volume.cases(40)
