@@ -21,7 +21,7 @@ from aggregator.execution.model import (
     since_us,
 )
 from aggregator.execution.unread_results import moved_to_file
-from aggregator.gather.answers import Gathered
+from aggregator.gather.answers import Gathered, gathered
 from aggregator.gather.change_delivery import name_changes
 from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct, key_of
@@ -33,6 +33,7 @@ from aggregator.gather.some_groups import narrowed
 from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
+from aggregator.planning.plan_templates import LookupTemplate
 from aggregator.protection.gather_pool import Budget, GatherPool
 from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.protection.running import Stage
@@ -87,7 +88,9 @@ class PlanRunner:
 
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
-        if answered := self._look_up(run, prepared):
+        lookup, at = prepared.bound.lookup, prepared.at
+        is_here = at.shares_memory and not TRACEPARENT.get() and _is_plain(run, at)
+        if lookup and is_here and (answered := await self._look_up(run, prepared, lookup)):
             return answered
         try:
             return await self._attempt(run, prepared, unfinished=True)
@@ -95,30 +98,36 @@ class PlanRunner:
             # If the leaf runs its fragments itself, it can repair a shard or name another replica.
             return await self._attempt(run, prepared, unfinished=False)
 
-    def _look_up(self, run: Run, prepared: Prepared) -> Answered | None:
-        """Runs a plan at once, if its rows are few and on one leaf in this process."""
-        at, bound, begin = prepared.at, prepared.bound, time.monotonic()
-        if not (bound.lookup and at.shares_memory and _is_plain(run, at)) or TRACEPARENT.get():
-            return None
-        (read,), latest = bound.outline.reads, query_pb2.CONSISTENCY_LATEST
+    async def _look_up(
+        self, run: Run, prepared: Prepared, lookup: LookupTemplate
+    ) -> Answered | None:
+        """Runs a plan without sending its fragment, if its few rows are on one leaf here."""
+        at, (read,), begin = prepared.at, prepared.outline.reads, time.monotonic()
         collection = at.collections[read.collection]
         if may_skip_shards(collection):
             collection = at.matching(prepared.plan.reads[0])
         by_leaf = collection.shards_by_leaf()
-        if len(by_leaf) != 1 or run.request.consistency == latest:
+        if len(by_leaf) != 1 or run.request.consistency == query_pb2.CONSISTENCY_LATEST:
             return None
         ((leaf, shards),), cut = by_leaf.items(), at.positions[read.collection]
-        values, limit, (end, types) = bound.lookup.fill(bound.values)
-        call = LookupCall(
-            bound.lookup.plan_id, collection.collection_id, shards, cut, values, limit
-        )
+        values, limit, direct = lookup.fill(prepared.bound.values)
+        key = collection.collection_id
+        call = LookupCall(lookup.plan_id, key, shards, cut, values, limit, True)
         bytes_max = min(self._settings.gathered_bytes_max, memory_quota_bytes() or SMALL_BYTES)
-        if (answer := self._scatter.look_up(leaf, call, bytes_max)) is None:
+        if (found := self._scatter.look_up(leaf, call, bytes_max)) is None:
             return None
-        run.scatter_us += answer.leaves[0].waited_us
-        result = finish_result(end, types, answer.rows, is_sorted_by_leaf(end, read, answer))
-        run.finish_us += since_us(begin) - answer.leaves[0].waited_us
-        return None if result is None else Answered(prepared, (answer,), result)
+        is_handed_over = bool(found[0].projection)
+        answer = gathered([found], prepared.plan.reads[0].fragment.sql if is_handed_over else "")
+        run.scatter_us += (waited_us := since_us(begin))
+        result = None
+        if direct and not is_handed_over:
+            end, types = direct
+            result = finish_result(end, types, answer.rows, is_sorted_by_leaf(end, read, answer))
+        if result is None:
+            run.progress.stage = Stage.FINISHING
+            result = await self._finished(run, prepared, (answer,))
+        run.finish_us += since_us(begin) - waited_us
+        return Answered(prepared, (answer,), result)
 
     async def _attempt(self, run: Run, prepared: Prepared, unfinished: bool) -> Answered:
         """Runs a plan. ``unfinished``: leaves may hand over rows instead of running fragments."""
@@ -167,10 +176,10 @@ class PlanRunner:
             other = plan.preaggregation
             # With the consistency `latest`, several fragments could each read other rows.
             if other is None or (other.inputs[1:] and _reads_latest(run, other.sample)):
-                gathered = await gather_usual()
+                staged = await gather_usual()
             else:
                 attempt = Attempt(plan, other, call, combine_here, stored)
-                gathered = await self._preaggregator.gather(
+                staged = await self._preaggregator.gather(
                     attempt, run.shape_id, forced, gather_usual
                 )
         except LeafError:
@@ -179,15 +188,15 @@ class PlanRunner:
             message = in_user_names(error.message, plan.user_names)
             raise AlderError(error.reason, message, **error.metadata) from error
         if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
-            self._note_latest(run, prepared.at, gathered)
+            self._note_latest(run, prepared.at, staged)
         run.scatter_us += since_us(begin)
         begin = time.monotonic()
         run.progress.stage = Stage.FINISHING
-        if gathered.plan is not prepared.plan:
-            prepared = Prepared(gathered.plan, prepared.at, prepared.tables)
-        result = await self._finished(run, prepared, gathered.answers)
+        if staged.plan is not prepared.plan:
+            prepared = Prepared(staged.plan, prepared.at, prepared.tables)
+        result = await self._finished(run, prepared, staged.answers)
         run.finish_us += since_us(begin)
-        return Answered(prepared, gathered.answers, result, gathered.notes)
+        return Answered(prepared, staged.answers, result, staged.notes)
 
     async def _with_some_groups(self, run: Run, prepared: Prepared, budget: Budget) -> Plan:
         stored = prepared.at.rows_stored()
@@ -200,14 +209,14 @@ class PlanRunner:
         reads = [await narrowed(one, stored[one.collection], call) for one in prepared.plan.reads]
         return replace(prepared.plan, reads=tuple(reads))
 
-    def _note_latest(self, run: Run, at: Cut, gathered: StagedAnswers) -> None:
+    def _note_latest(self, run: Run, at: Cut, staged: StagedAnswers) -> None:
         """Stores the positions at which shards served a query with the consistency `latest`.
 
         These positions may be beyond the query's cut. Later results must not be older than them
         (invariant I8).
         """
         served = self._scatter.served
-        for read, answer in zip(gathered.plan.reads, gathered.answers, strict=True):
+        for read, answer in zip(staged.plan.reads, staged.answers, strict=True):
             if _reads_latest(run, read):
                 collection = at.collections[read.collection]
                 key = collection.collection_id

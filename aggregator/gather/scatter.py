@@ -356,7 +356,7 @@ class Scatter:
         is_replicated = sum(map(len, by_leaf.values())) > len(collection.shards)
         return None if is_replicated or None in found else tuple(found)
 
-    def look_up(self, leaf: str, call: LookupCall, bytes_max: int) -> Gathered | None:
+    def look_up(self, leaf: str, call: LookupCall, bytes_max: int) -> Answer | None:
         """Runs a lookup at once; None if the leaf can't, or if the result is not small."""
         begin_s = time.monotonic()
         answer = self.directory.leaf(leaf_of(leaf)).look_up(call)
@@ -365,7 +365,7 @@ class Scatter:
         if revision := answer.trailer.commits_revision:
             self.last_seen[call.collection_id].note_commits(revision)
         figures = leaf_answer(leaf, call.shards, answer, int((time.monotonic() - begin_s) * 1e6))
-        return Gathered(answer.rows, (*answer.trailer.shards,), (figures,))
+        return answer, figures
 
     async def run(
         self,

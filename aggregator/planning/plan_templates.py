@@ -28,6 +28,7 @@ from aggregator.statement.placeholders import (
     Placeholder,
     ValuesNeeded,
 )
+from alder_common.fragments.lookup_call import values_of
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Expression, Node, Query
 
@@ -107,14 +108,12 @@ class BoundPlan:
 
 
 def _may_be_lookup(plan: Plan) -> bool:
-    """True if the terms are all conditions of the only fragment, and no statement follows it."""
-    if len(plan.reads) != 1 or not plan.direct or plan.local or plan.preaggregation:
+    """True if the plan has one fragment with an equality, and sends it once and unchanged."""
+    if len(plan.reads) != 1 or plan.local or plan.preaggregation:
         return False
     read = plan.reads[0]
     is_plain = not (read.search or read.distinct_column or read.any_groups)
-    groups = read.fragment.HasField("aggregation") and not read.fragment.aggregation.top.result
-    selects = read.fragment.HasField("selection") or groups
-    return bool(is_plain and selects and read.fragment.terms and read.fragment.terms_exact)
+    return is_plain and any(one.operator in ("=", "in") for one in read.fragment.terms)
 
 
 class PlanTemplate:
@@ -140,10 +139,7 @@ class PlanTemplate:
             others: dict[str, _Fill] = {"now_us": itemgetter(-1)} if clock_times else {}
             self._fill = self._compile_dataclass(with_parameters(plan, marks), others)
         if _may_be_lookup(plan):
-            fragment = plan.reads[0].fragment
-            values = tuple([tuple(one.values_json) for one in fragment.terms])
-            limit = fragment.selection.limit if fragment.selection.HasField("limit") else None
-            parts = values, limit, plan.direct
+            parts = *values_of(plan.reads[0].fragment), plan.direct
             fill = self._compile(parts) or (lambda _: parts)
             self.lookup = LookupTemplate(1 + secrets.randbits(63), fill)
 

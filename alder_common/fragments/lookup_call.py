@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from alder.catalog.positions import PositionVector
+from alder.v1 import leaf_pb2
 
 
 class LookupCall(NamedTuple):
@@ -15,3 +16,10 @@ class LookupCall(NamedTuple):
     cut: PositionVector | None
     values: Sequence[tuple[str, ...]]
     limit: int | None
+    may_hand_over: bool
+
+
+def values_of(fragment: leaf_pb2.Fragment) -> tuple[tuple[tuple[str, ...], ...], int | None]:
+    """The ``values`` and the ``limit`` of a fragment."""
+    limit = fragment.selection.limit if fragment.selection.HasField("limit") else None
+    return (*[(*one.values_json,) for one in fragment.terms],), limit

@@ -27,7 +27,7 @@ from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.assumed_state import outdated
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
-from alder_common.fragments.lookup_call import LookupCall
+from alder_common.fragments.lookup_call import LookupCall, values_of
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.logs.queries import QUERY_ID
 from alder_common.tasks.lanes import Workers
@@ -51,7 +51,6 @@ from leaf.node.repair import check_complete
 from leaf.node.served import ServedShard, ServedShards
 from leaf.node.threads import in_turn
 from leaf.query.executor import run_fragment
-from leaf.query.lookup_result import limit_of
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.scan.threads import ScanThreads
 from leaf.settings import LeafSettings
@@ -357,9 +356,13 @@ class FragmentCalls:
             request, cut = assumed.resolve(request, [*views.values()])
         self.activity.note(request)
         revision = self.readiness.commits_revision(part.collection.collection_id for part in parts)
-        if request.plan_id and (result := self._look_up_again(request, views, cut)):
-            self.activity.add_work(shards, time.monotonic() - started_s)
-            return respond(result, started_s, revision)
+        call = None
+        if request.plan_id:
+            views, key = dict(sorted(views.items())), request.collection_id
+            call = LookupCall(request.plan_id, key, [*views], cut, *values_of(fragment), unfinished)
+            if result := self._lookups.run(call, views):
+                self.activity.add_work(shards, time.monotonic() - started_s)
+                return respond(result, started_s, revision)
         cached = None
         if request.HasField("own_changes"):
             views, cut = await self._with_own_changes(request.own_changes, own, views, timeout_s)
@@ -412,8 +415,8 @@ class FragmentCalls:
                 return respond(result, started_s, revision), result
 
         response, result = await self._runs.run(answer, request, views.values(), timeout_s)
-        if request.plan_id and result.lookup:
-            self._lookups.keep(request.plan_id, dict(sorted(views.items())), result.lookup)
+        if call and result.lookup:
+            self._lookups.keep(call, views, result.lookup)
         elif cached is not None:
             cached.offer(result)
             self._tables.offer(request, list(views.values()), result)
@@ -422,18 +425,6 @@ class FragmentCalls:
                 (*shards, fragment.sql, fragment.time_zone), list(shards.items()), result.build
             )
         return response
-
-    def _look_up_again(
-        self,
-        request: leaf_pb2.FragmentRequest,
-        views: Mapping[int, ShardView],
-        cut: PositionVector | None,
-    ) -> FragmentResult | None:
-        fragment = request.fragment
-        values = [(*one.values_json,) for one in fragment.terms]
-        limit = limit_of(fragment.selection)
-        call = LookupCall(request.plan_id, request.collection_id, [*views], cut, values, limit)
-        return self._lookups.run(call, dict(sorted(views.items())))
 
     async def _with_own_changes(
         self,

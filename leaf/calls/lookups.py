@@ -34,32 +34,40 @@ class Lookups:
     def __init__(self, tools: FragmentTools, spellings: StoredSpellings, blocks_max: int) -> None:
         self._tools, self._spellings, self._blocks_max = tools, spellings, blocks_max
         self._kept: LruCache[Hashable, _Kept] = LruCache(_LOOKUPS_MAX, Cache.LOOKUPS)
-        self._large: LruCache[Hashable, None] = LruCache(_LOOKUPS_MAX)
-        """The plans and values with too many rows, which a dashboard would ask for again."""
+        self._left: LruCache[Hashable, None] = LruCache(_LOOKUPS_MAX)
+        """The plans and values that are left to the operators, if a dashboard repeats them."""
 
-    def keep(self, plan_id: int, views: Mapping[int, ShardView], lookup: Lookup) -> None:
+    def keep(self, call: LookupCall, views: Mapping[int, ShardView], lookup: Lookup) -> None:
         """Remembers the lookup that has just run a plan's fragment over these snapshots."""
         assumes = any(one.HasField("spellings") for one in lookup.columns.bindings)
         segments = (*map(_SEGMENTS, views.values()),) if assumes else None
-        self._kept.put((plan_id, *views), _Kept(lookup, segments))
+        self._kept.put((call.plan_id, *views), _Kept(lookup, segments))
+        if lookup.is_for_new_values:
+            self._left.put(_key_of(call), None)
 
     def run(self, call: LookupCall, views: Mapping[int, ShardView]) -> FragmentResult | None:
         """The result; None if the whole fragment must run, which also reports any error."""
         if (kept := self._kept.get((call.plan_id, *views))) is None:
             return None
-        (lookup, segments), key = kept, (call.plan_id, *views, call.limit, *call.values)
-        if key in self._large:
+        (lookup, segments), key = kept, _key_of(call)
+        if key in self._left or (lookup.hands_over and not call.may_hand_over):
             return None
         if not all(map(is_, map(_SCHEMA, views.values()), lookup.columns.schemas, strict=True)):
             return None
+        if lookup.is_for_new_values:
+            self._left.put(key, None)
         try:
             if segments:
                 if segments != (*map(_SEGMENTS, views.values()),):
                     return None
                 self._spellings.check(views.values(), lookup.columns.bindings)
-            bound, brief = lookup.bind(call.values), Cancellation(True, self._blocks_max)
-            return lookup.run(views, call.cut, bound, call.limit, self._tools, brief)
+            brief = Cancellation(True, self._blocks_max)
+            return lookup.run(views, call.cut, call.values, call.limit, self._tools, brief)
         except (Unsupported, NeedsThread, AlderError, MemoryError) as refusal:
             if isinstance(refusal, TooMany):
-                self._large.put(key, None)
+                self._left.put(key, None)
             return None
+
+
+def _key_of(call: LookupCall) -> Hashable:
+    return call.plan_id, *call.shards, call.limit, *call.values

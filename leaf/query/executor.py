@@ -14,6 +14,7 @@ from typing import Final
 from alder.catalog.positions import PositionVector
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
+from alder_common.fragments.lookup_call import values_of
 from alder_common.fragments.physical_plan import (
     FragmentMode,
 )
@@ -25,7 +26,6 @@ from leaf.query.engine_scan import (
 )
 from leaf.query.local_step import run_local_step
 from leaf.query.lookup import lookup_of
-from leaf.query.lookup_result import limit_of
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.operators import Run, filtering_of
 from leaf.query.search import TooMany
@@ -95,14 +95,11 @@ def run_fragment(
     has_rollups = any(one.kept for one in stored.values())
     may_group = mode.defers_builds and requested is NONE_REQUESTED and not has_rollups
     if lookup := lookup_of(prepared, mode, may_group) if is_whole else None:
-        bound, limit = (prepared.terms, prepared.term_checks or ()), limit_of(fragment.selection)
+        texts, limit = values_of(fragment)
         try:
-            result = lookup.run(dict(ordered), cut, bound, limit, tools, cancellation)
+            return lookup.run(dict(ordered), cut, texts, limit, tools, cancellation)
         except Unsupported as refusal:
             prepared.is_large_lookup = isinstance(refusal, TooMany)
-        else:
-            result.lookup = lookup
-            return result
     if except_at is not None or record_range is not None:
         mode, stored = replace(mode, memoise=False), {}
     if prepared.columns.projection.needs.causes:

@@ -34,6 +34,7 @@ from leaf.rows.row_ids import Streams
 from leaf.scan.document_objects import DocumentParts, is_document_part
 from leaf.scan.row_fetch import BRIEF_VALUES
 from leaf.scan.row_values import ValueReader
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.page_reader import Positions
 from leaf.segment.reader import Segment
@@ -56,14 +57,22 @@ _BYTES_MAX: Final = 32 << 20
 class FoundColumns:
     """Some input columns of a fragment. Raises Unsupported if DuckDB must compute one."""
 
-    def __init__(self, columns: InputColumns, names: Sequence[str]) -> None:
-        self._all = RowColumns(columns, names, for_engine=False)
+    def __init__(
+        self, columns: InputColumns, names: Sequence[str], for_engine: bool = False
+    ) -> None:
+        """``for_engine``: the columns get the names from which ``select_list`` reads them."""
+        kinds = RowColumns(columns, names, for_engine=False).schema.types
+        self._all = RowColumns(columns, names, for_engine)
         self._schema = self._all.schema
+        self.select_list: Final = self._all.select_list
+        self.has_objects: Final = self._all.has_objects
+        if for_engine and not names:
+            raise Unsupported
         self._empty = self._schema.empty_table()
         self._outputs, self._kinds = zeros(0), list[pa.DataType]()
         self._paths: list[int] = []
         self._other_places = []
-        for place, (name, kind) in enumerate(zip(names, self._schema.types, strict=True)):
+        for place, (name, kind) in enumerate(zip(names, kinds, strict=True)):
             binding, output = columns.by_name[name], zeros(OUTPUT_WORDS)
             element = kind.value_type if pa.types.is_list(kind) else kind
             if is_document_part(binding):

@@ -6,6 +6,7 @@ If the rows turn out to be many, the operators run the fragment (:mod:`leaf.quer
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, cast
 
@@ -22,84 +23,97 @@ from leaf.query.found_columns import FoundColumns
 from leaf.query.index_filter import BIRTHS, IndexScope
 from leaf.query.lookup_result import SortKeys
 from leaf.query.model import FragmentResult, FragmentTools
+from leaf.query.point_lookup import HANDED_ROWS_MAX, UNSEARCHED_ROWS_MAX
 from leaf.query.prepared import PreparedFragment
 from leaf.query.pruning import pruned
 from leaf.query.search import (
     ROWS_MAX,
+    VALUES_MAX,
     Search,
     SearchPlan,
     TooMany,
     comparison_of,
-    is_compiled,
     is_equality,
 )
 from leaf.query.search_inputs import parts_to_search
 from leaf.query.shard_read import BRIEF_TAIL_ROWS, positions_of, visibility_of
 from leaf.rows.row_ids import Streams, is_id, parse_ids
-from leaf.scan.checks import Check, Comparison, IdCheck, ValueCheck
+from leaf.scan.checks import Comparison, IdCheck, ValueCheck
 from leaf.scan.conditions import Condition, Scalar
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import ReadCounts
 from leaf.snapshot.view import ShardView
 
+_Searched = ValueCheck | IdCheck
 _GROUPED_ROWS_MAX: Final = 1 << 12
 _BY_ID: Final = Comparison("_birth", "in", ())
 _FETCHED: Final = f"{Operator.LOOKUP}: few rows are left"
+_HANDED: Final = f"{Operator.HANDOVER}: the fragment runs over a copy of the candidates"
+_DIRECT, _DUCKDB = leaf_pb2.FRAGMENT_ENGINE_DIRECT, leaf_pb2.FRAGMENT_ENGINE_DUCKDB
 
 
 class Lookup:
-    """Thread-safe. Raises Unsupported for a fragment that is no lookup."""
+    """Thread-safe. Raises Unsupported for a fragment that is no such lookup.
 
-    def __init__(self, prepared: PreparedFragment) -> None:
+    If it ``hands_over``, its result is the fragment's input: the rows that pass the simple
+    conditions. The caller runs the fragment's SQL over them.
+    """
+
+    def __init__(self, prepared: PreparedFragment, hands_over: bool) -> None:
         fragment, columns = prepared.fragment, prepared.columns
         self.columns: Final = columns
-        self._terms, self._checks = prepared.terms, prepared.term_checks or []
-        self._texts = [(*one.values_json,) for one in fragment.terms]
-        checks = [_BY_ID if isinstance(one, IdCheck) else one for one in self._checks]
-        compiled = [one for one in checks if isinstance(one, ValueCheck) and is_compiled(one)]
-        if len(compiled) < len(fragment.terms) or not any(map(is_equality, compiled)):
+        self.hands_over: Final = hands_over
+        self.is_for_new_values: Final = hands_over and not fragment.HasField("selection")
+        self._terms = _searched_terms(prepared)
+        checks = [_BY_ID if isinstance(one, IdCheck) else one for _, _, one in self._terms.values()]
+        has_all = len(checks) == len(fragment.terms)
+        decides = has_all and fragment.terms_exact
+        if not (any(map(is_equality, checks)) and (hands_over or decides)):
             raise Unsupported
-        is_selection = fragment.HasField("selection")
-        self._groups = None if is_selection else FewGroups(fragment.aggregation, columns)
-        names = self._groups.names if self._groups else fragment.selection.columns
-        self._sort = SortKeys(fragment.selection, columns)
+        self._groups, self._rows_max = None, FEW_ROWS_MAX
+        selection = leaf_pb2.Selection() if hands_over else fragment.selection
+        names: Sequence[str] = selection.columns
+        if hands_over:
+            names = [*columns.by_name]
+            self._rows_max = HANDED_ROWS_MAX if has_all else UNSEARCHED_ROWS_MAX
+        elif not fragment.HasField("selection"):
+            self._groups, self._rows_max = (
+                FewGroups(fragment.aggregation, columns),
+                _GROUPED_ROWS_MAX,
+            )
+            names = self._groups.names
+        self._sort = SortKeys(selection, columns)
         self._keys = FoundColumns(columns, self._sort.names)
-        self._selected = FoundColumns(columns, names)
-        self._plan = SearchPlan(compiled, self._sort.first, counts=not (is_selection or names))
-        self._is_by_id = _BY_ID in compiled
-
-    def bind(self, texts: Sequence[tuple[str, ...]]) -> tuple[list[Condition], list[Check]]:
-        """The conditions and checks for the JSON of each term's values. Raises Unsupported."""
-        terms, checks = [*self._terms], [*self._checks]
-        for at, own in enumerate(texts):
-            if own != self._texts[at]:
-                values = [one for one in map(orjson.loads, own) if one is not None]
-                terms[at] = terms[at].with_values((*values,))
-                checks[at] = self.columns.checks.one(terms[at])
-        return terms, checks
+        self._selected = FoundColumns(columns, names, for_engine=hands_over)
+        if hands_over and fragment.selection.limit and self._selected.has_objects:
+            raise Unsupported  # Operators build only the objects within the limit.
+        self._plan = SearchPlan(checks, self._sort.first, counts=bool(self._groups and not names))
+        self._is_by_id = _BY_ID in checks
 
     def run(
         self,
         views: Mapping[int, ShardView],
         cut: PositionVector | None,
-        bound: tuple[Sequence[Condition], Sequence[Check]],
+        texts: Sequence[tuple[str, ...]],
         limit: int | None,
         tools: FragmentTools,
         cancellation: Cancellation,
     ) -> FragmentResult:
-        """Raises Unsupported, NeedsThread, and AlderError: CORRUPT, DEADLINE, OUT_OF_RANGE."""
-        terms, checks = bound
-        if limit == 0 or (self._is_by_id and len(views) > 1):
+        """``texts``: the JSON of each term's values.
+
+        Raises Unsupported, NeedsThread, and AlderError: CORRUPT, DEADLINE, OUT_OF_RANGE.
+        """
+        if limit == 0 or not views or (self._is_by_id and len(views) > 1):
             raise Unsupported  # Each shard has its own row ids.
-        values = [_values_of(one, views) for one in checks]
+        terms, values = self._bind(texts, views)
         order, columns = self._plan.order, self.columns
         fields, keyed, threads = columns.fields, columns.keyed, tools.threads
         reader = partial(ValueReader, tools.engine, fields, keyed, cancellation, threads=threads)
-        enough = limit if order or not self._sort.names else None
-        rows_max = _GROUPED_ROWS_MAX if self._groups else FEW_ROWS_MAX
+        enough = limit
         if not order:
-            enough = min(enough or ROWS_MAX, rows_max + 1)
+            needs_all = self.hands_over or self._sort.names or limit is None
+            enough = min(self._rows_max + 1, ROWS_MAX if needs_all else limit or 0)
         with (
             ReadCounts(loader=lambda load, keys: reader().load(load, keys)) as counts,
             Search(self._plan, values, enough, cancellation) as search,
@@ -110,7 +124,7 @@ class Lookup:
                 scans.append(self._search_shard(search, number, view, cut, terms))
                 streams += [view.streams] * (len(search.parts) - len(streams))
             run, hits = search.run, search.run[HITS]
-            if run[loop.FOUND] > rows_max:
+            if run[loop.FOUND] > self._rows_max:
                 raise TooMany
             if run[loop.FOUND] > 1 and self._sort.names and (run[loop.HAS_TIES] or not order):
                 search.keep(self._sort.sorted(self._keys.table(search, streams, reader), limit))
@@ -120,7 +134,22 @@ class Lookup:
         scans[0].pages_cached += run[HITS] - hits  # The fetch does not count by shard.
         for scan, view in zip(scans, views.values(), strict=True) if counts.read else ():
             scan.pages_read = counts.read_of(view.segments.scope_set)
-        return FragmentResult(table, (*scans,))
+        projection = self._selected.select_list if self.hands_over else ""
+        return FragmentResult(table, (*scans,), projection=projection, lookup=self)
+
+    def _bind(
+        self, texts: Sequence[tuple[str, ...]], views: Mapping[int, ShardView]
+    ) -> tuple[list[Condition], list[Sequence[Scalar]]]:
+        """The searched conditions, and their values in the types of their columns."""
+        terms, values = [], []
+        for at, (known, term, check) in self._terms.items():
+            if texts[at] != known:
+                given = [one for one in map(orjson.loads, texts[at]) if one is not None]
+                term = term.with_values((*given,))
+                check = cast(_Searched, self.columns.checks.one(term))
+            terms.append(term)
+            values.append(_values_of(check, views))
+        return terms, values
 
     def _search_shard(
         self,
@@ -140,7 +169,7 @@ class Lookup:
         searched = f"{Operator.SEARCH}: the most selective index has {run[loop.ESTIMATE]} rows"
         return leaf_pb2.ShardScan(
             shard=number,
-            operators=[searched, _FETCHED],
+            operators=[searched, _HANDED if self.hands_over else _FETCHED],
             positions=positions_of(view),
             rows_total=at.summary.rows_max,
             rows_candidate=run[loop.CANDIDATES],
@@ -149,14 +178,27 @@ class Lookup:
             segments_pruned=len(segments) - run[loop.PARTS_WITH_ROWS],
             access_paths=dict.fromkeys(paths),
             pages_cached=run[HITS] - hits,
-            engine=leaf_pb2.FRAGMENT_ENGINE_DIRECT,
+            engine=_DUCKDB if self.hands_over else _DIRECT,
             quarantined=view.counters.quarantined,
         )
 
 
-def _values_of(check: Check, views: Mapping[int, ShardView]) -> Sequence[Scalar]:
+def _searched_terms(
+    prepared: PreparedFragment,
+) -> dict[int, tuple[tuple[str, ...], Condition, _Searched]]:
+    """By position, the terms that the search can check, with their JSON and their checks."""
+    given, terms, found = prepared.fragment.terms, prepared.terms, {}
+    if [(one.path, one.operator) for one in given] == [(one.path, one.operator) for one in terms]:
+        for at, term in enumerate(terms):
+            (check,) = prepared.columns.checks.of([term]) or (None,)
+            if isinstance(check, _Searched) and len(term.values) <= VALUES_MAX:
+                found[at] = (*given[at].values_json,), term, check
+    return found
+
+
+def _values_of(check: _Searched, views: Mapping[int, ShardView]) -> Sequence[Scalar]:
     if not isinstance(check, IdCheck):
-        return comparison_of(cast(ValueCheck, check)).values
+        return comparison_of(check).values
     (view,) = views.values()
     ids = [one for one in check.condition.values if isinstance(one, str) and is_id(one)]
     return parse_ids(ids, view.streams).tolist() or [-1]
@@ -169,23 +211,24 @@ def lookup_of(prepared: PreparedFragment, mode: FragmentMode, may_group: bool) -
     """
     fragment, columns = prepared.fragment, prepared.columns
     is_plain = not (fragment.inputs or fragment.key_filters or columns.watched or columns.unnests)
-    selects = fragment.HasField("selection") and not mode.hands_over
-    groups = fragment.HasField("aggregation") and mode.kernels and may_group
-    if not (is_plain and (selects or groups or counts_rows(fragment)) and prepared.term_checks):
-        return None
     is_other = fragment.HasField("estimate") or mode.explains or mode.excluded_indexes
-    if is_other or prepared.is_large_lookup:
+    if is_other or not (is_plain and fragment.terms) or prepared.is_large_lookup:
         return None
+    selects, may_group = fragment.HasField("selection"), may_group and mode.kernels
+    finishes = selects or counts_rows(fragment) or (may_group and fragment.HasField("aggregation"))
+    # The operators cache what a repeated aggregate needs, and then run no statement.
+    hands_over = mode.hands_over_few and (selects or (may_group and prepared.runs == 1))
     shape = leaf_pb2.Fragment(selection=fragment.selection, aggregation=fragment.aggregation)
     shape.aggregation.ClearField("conditions")
     shape.aggregation.ClearField("top")
-    shape.selection.ClearField("limit")
-    terms = [(one.path, one.operator, len(one.values)) for one in prepared.terms]
-    key = Lookup, shape.SerializeToString(), *terms
+    if fragment.selection.limit:
+        shape.selection.limit = 1
+    terms = [(one.path, one.operator, len(one.values_json)) for one in fragment.terms]
+    key = shape.SerializeToString(), selects, fragment.terms_exact, finishes, hands_over, *terms
     if (found := columns.derived.get(key)) is None:
-        try:
-            found = Lookup(prepared)
-        except Unsupported:
-            found = False
+        found = False
+        for is_input in [False] * finishes + [True] * hands_over:
+            with suppress(Unsupported):
+                found = found or Lookup(prepared, is_input)
         columns.derived.put(key, found)
     return cast(Lookup, found) or None

@@ -46,9 +46,9 @@ from leaf.snapshot.selection import Rows, SelectedRows, stored_column
 
 NEEDS_ENGINE: Final = "a condition needs DuckDB"
 _TOO_MANY: Final = "indexes leave too many rows"
-_UNSEARCHED_ROWS_MAX: Final = 128
+UNSEARCHED_ROWS_MAX: Final = 128
 """For more rows, it pays to look up the other terms, such as words, in each segment's indexes."""
-_HANDED_ROWS_MAX: Final = 256
+HANDED_ROWS_MAX: Final = 256
 """Fetching all columns of so many rows costs less than a second statement in DuckDB."""
 
 
@@ -104,7 +104,7 @@ class PointLookup:
         if not self._fragment.HasField("selection"):
             rows_max //= len(shards)
         if len(prepared.value_checks) < len(prepared.terms):
-            rows_max = min(rows_max, _UNSEARCHED_ROWS_MAX)
+            rows_max = min(rows_max, UNSEARCHED_ROWS_MAX)
         searches = {one: search_of(one, prepared, rows_max) for one in shards if one.places}
         if not all(searches.values()):
             return {}
@@ -143,7 +143,7 @@ class PointLookup:
     def _is_better_handed_over(self, mode: FragmentMode) -> bool:
         """True if the caller's statement should evaluate the conditions that need DuckDB."""
         is_simple = self._prepared.values_decide or self._prepared.term_checks is not None
-        if is_simple or not mode.hands_over_few or self.estimate > _HANDED_ROWS_MAX:
+        if is_simple or not mode.hands_over_few or self.estimate > HANDED_ROWS_MAX:
             return False
         if mode.hands_over or not (self._result and self._result.selected.has_objects):
             return True

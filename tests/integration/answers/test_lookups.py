@@ -97,6 +97,9 @@ ENDINGS = (
 STATEMENTS = (
     *(f"SELECT id, u, f, tags, page FROM events WHERE {{where}} {one}" for one in ENDINGS),
     "SELECT count(*) FROM events WHERE {where}",
+    "SELECT id + n, upper(u) FROM events WHERE {where} AND id % 3 > 0 ORDER BY id LIMIT {limit}",
+    "SELECT k % 2, avg(n), count(DISTINCT u) FROM events WHERE {where} GROUP BY 1 ORDER BY 1",
+    "SELECT id, sum(n) OVER (ORDER BY id) FROM events WHERE {where} ORDER BY id",
     "SELECT count(f), sum(n), min(f), max(id), count(*) FROM events WHERE {where}",
     "SELECT u, k, count(*), sum(id), max(f) FROM events WHERE {where} GROUP BY ALL ORDER BY 1, 2",
     "SELECT n, count(f) FROM events WHERE {where} GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT {limit}",

@@ -451,7 +451,7 @@ def test_a_repeated_aggregate_is_not_searched_again_and_sees_changes(tmp_path, m
                 assert admin.execute(sql).fetchall() == reference.execute(sql).fetchall(), sql
 
         append_and_compare([*rows.values()])
-        assert len(searches) == 2 * len(statements)
+        assert len(searches) == 2 * len(statements) - 1  # A lookup serves one first run.
         append_and_compare([{"id": 10_000 + n, "u": 7, "n": n} for n in range(5)])
         assert not searches
         append_and_compare([{"id": 107, "u": 8, "n": 5}, {"id": 8, "u": 7, "n": 6, "odd": 0}])

@@ -16,6 +16,7 @@ from pyroaring import BitMap
 from shard_model import put, seal_now
 
 from alder_common.engine.prepared_connection import PreparedConnection
+from alder_common.fragments.lookup_call import values_of
 from leaf.compiled import fetch_source, page_loops, search_source
 from leaf.compiled.library import LIBRARY
 from leaf.engine import duckdb_pool
@@ -299,10 +300,10 @@ def test_the_search_and_the_fetch_stay_inside_malformed_blocks(asked, monkeypatc
         fragment = fragment_of(f"select {columns} from c where {rng.choice(conditions)} limit 2")
         views, tools = {0: asked.shard.view}, asked.tools
         prepared = tools.prepared.get(fragment, [views[0].schema], False, 0)
-        lookup, bound = Lookup(prepared), (prepared.terms, prepared.term_checks)
+        lookup = Lookup(prepared, hands_over=False)
         cache.clear()
         with suppress(Unsupported):
-            lookup.run(views, None, bound, 2, tools, Cancellation())
+            lookup.run(views, None, *values_of(fragment), tools, Cancellation())
     assert len(refused) > volume.cases(10)
 
 
