@@ -45,7 +45,8 @@ from aggregator.transactions.sessions import Sessions
 from aggregator.transactions.transaction import Services as TransactionServices
 from alder.auth.model import Right
 from alder.common_errors import invalid
-from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, to_bytes
+from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
+from alder.conversion.plain_rows import whole_response
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.engine.spill_files import size_bytes_of
@@ -222,9 +223,10 @@ class Aggregator:
             if stale := await self._stalls.warnings(self._follower.snapshot, reads):
                 trailer.warnings.extend([HIDDEN_WARNING] if run.lent_by else stale)
             if not exceeds(answer.rows, SMALL_BYTES) or size_bytes_of(answer.rows) <= SMALL_BYTES:
-                whole = to_bytes(answer.rows)
+                whole = whole_response(answer.rows, request.plain_rows)
+                whole.trailer.CopyFrom(trailer)
                 del answer  # The rows may be a slice of a large table.
-                yield query_pb2.ExecuteResponse(arrow=whole, trailer=trailer)
+                yield whole
                 return
             async with aclosing(self._unread.pieces(answer.rows, query.user)) as pieces:
                 del answer  # Frees the rows if they move to a file.

@@ -94,3 +94,8 @@ _LEVELS: Final = {
 def level_of(error: AlderError) -> int:
     """The log level for a failed query. A mistake in the user's statement is logged at DEBUG."""
     return _LEVELS.get(error.reason, logging.DEBUG)
+
+
+def incomplete_result() -> AlderError:
+    """The error for a result that has ended without its trailer."""
+    return AlderError(Reason.INTERNAL, "the result ended before it was complete; retry the query")

@@ -8,9 +8,9 @@ from queue import Empty, SimpleQueue
 from typing import Final
 from weakref import WeakSet
 
-from alder.client.endpoint import Endpoint, NoAnswer
-from alder.dbapi_errors import Error, OperationalError, as_client_error
-from alder.errors import AlderError, Reason, from_details
+from alder.client.endpoint import Endpoint, NoAnswer, error_in
+from alder.dbapi_errors import Error, OperationalError
+from alder.errors import Reason
 from alder.rpc.append_streams import ENTRIES_MAX, IDLE_S, MESSAGE_BYTES
 from alder.v1 import log_pb2
 
@@ -118,8 +118,7 @@ class AppendStream:
 def response_in(result: log_pb2.AppendResult) -> log_pb2.AppendResponse:
     """Returns the response to an append on a stream, or raises its error."""
     if result.error:
-        unknown = AlderError(Reason.INTERNAL, "the append failed")
-        raise as_client_error(from_details(result.error) or unknown)
+        raise error_in(result.error)
     return result.response
 
 

@@ -10,7 +10,7 @@ import os
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
@@ -18,6 +18,7 @@ from alder.client.append_route import AppendRoute
 from alder.client.credentials import Given, credentials_for
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, TlsFailed, nobody_at
 from alder.client.new_sources import proving_sources
+from alder.client.query_streams import QueryResponses, QueryStreams
 from alder.config import is_address
 from alder.dbapi_errors import NotSupportedError, OperationalError, invalid_argument
 from alder.defaults import DEFAULT_ADDRESS, SERVER_VARIABLE
@@ -82,6 +83,11 @@ def left_s(deadline_s: float) -> float | None:
     return None if math.isinf(deadline_s) else max(deadline_s - time.monotonic(), 0.0)
 
 
+class _Routes(NamedTuple):
+    appends: AppendRoute
+    queries: QueryStreams
+
+
 class Channel:
     """Sends calls to one server, or to any of several servers of a cluster. Thread-safe."""
 
@@ -100,13 +106,13 @@ class Channel:
         self._current = 0
         self._down_since_s = math.inf
 
-    def _connect(self) -> dict[Endpoint, AppendRoute]:
+    def _connect(self) -> dict[Endpoint, _Routes]:
         has_spare = len(self._credentials) > 1
         endpoints = [Endpoint(one, has_spare, security) for one, security in self._credentials]
-        return {endpoint: AppendRoute(endpoint) for endpoint in endpoints}
+        return {one: _Routes(AppendRoute(one), QueryStreams(one)) for one in endpoints}
 
     @property
-    def _routes(self) -> dict[Endpoint, AppendRoute]:
+    def _routes(self) -> dict[Endpoint, _Routes]:
         """A forked child connects again. It keeps its parent's channels, as closing could hang."""
         if (pid := os.getpid()) not in self._routes_by_pid:
             self._routes_by_pid.setdefault(pid, self._connect())
@@ -139,10 +145,19 @@ class Channel:
         The call can be retried only until that message arrives.
         """
         deadline_s = deadline_of(timeout_s)
+        return self._retried(
+            lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
+            lambda: _only_reads(method, request),
+            deadline_s,
+        )
+
+    def query(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> QueryResponses:
+        """Like :meth:`stream` for ``Query.execute``, but on a stream that stays open."""
+        deadline_s, routes = deadline_of(timeout_s), self._routes
         with proving_sources(request):
             return self._retried(
-                lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
-                lambda: _only_reads(method, request),
+                lambda endpoint: routes[endpoint].queries.run(request, left_s(deadline_s)),
+                lambda: _only_reads("Query.execute", request),
                 deadline_s,
             )
 
@@ -202,7 +217,7 @@ class Channel:
 
     def append_route(self, endpoint: Endpoint) -> AppendRoute:
         """Returns the sender of the appends for one of the addresses."""
-        return self._routes[endpoint]
+        return self._routes[endpoint].appends
 
     def leave(self, endpoint: Endpoint) -> None:
         """Switches away from a failed endpoint, so that later calls try the next address first."""
@@ -211,9 +226,10 @@ class Channel:
     def close(self) -> None:
         """Cancels running calls and closes the channel."""
         self.closed.set()
-        for endpoint in self._endpoints:
+        for endpoint, routes in self._routes.items():
+            routes.queries.close_idle()
             endpoint.close()
-            self.append_route(endpoint).close()
+            routes.appends.close()
 
 
 def outside_transaction(what: str) -> NotSupportedError:

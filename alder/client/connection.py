@@ -167,10 +167,11 @@ class Connection(CollectionCalls, QuarantineCalls):
         """Starts a query. Cursors call this method; programs use :meth:`execute`."""
         deadline_s = self._timeout_s if timeout_s is None else timeout_s
         request.query_id = request.query_id or secrets.token_hex(16)
+        request.plain_rows = True
         with client_span(request):
             if transaction := self.open_transaction.get():
                 return ResultStream(transaction.execute(request, deadline_s))
-            return ResultStream(self._open_channel().stream("Query.execute", request, deadline_s))
+            return ResultStream(self._open_channel().query(request, deadline_s))
 
     @contextmanager
     def transaction(

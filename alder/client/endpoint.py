@@ -13,6 +13,7 @@ from itertools import chain, islice
 from typing import Any, Final, cast
 
 import grpc
+import grpc.aio
 from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
 from grpc.experimental import ChannelOptions
@@ -20,13 +21,14 @@ from grpc.experimental import ChannelOptions
 from alder.client.forks import InsideGrpc, Interrupt, note_channel
 from alder.dbapi_errors import Error, NotSupportedError, OperationalError, as_client_error
 from alder.defaults import SERVER_VARIABLE
-from alder.errors import DETAILS_KEY, Reason, from_rpc_error
+from alder.errors import DETAILS_KEY, AlderError, Reason, from_details, from_rpc_error
 from alder.protocol import PROTOCOL
-from alder.rpc.methods import CHANNEL_OPTIONS, methods
+from alder.rpc.duplex_call import DuplexCall
+from alder.rpc.methods import CHANNEL_OPTIONS, Method, methods
 from alder.rpc.security import PLAIN, ChannelSecurity, tls_mistake
 from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
 
-# Don't use a gRPC thread per response stream: this halves the latency of a small query.
+# Don't use a gRPC thread per response stream: this halves the latency of a message.
 _OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
 # If there is another address, the client fails over from a hung server after 25 s. Servers allow a
 # ping every 10 s, and respond even while their Python interpreter is busy.
@@ -114,10 +116,9 @@ class Endpoint:
         """Starts a streaming call, and returns an iterator once the first response has arrived."""
         if self._closed:
             raise closed_error()
-        query_id = request.query_id if isinstance(request, query_pb2.ExecuteRequest) else ""
         with InsideGrpc():
             call = self._calls[method](request, timeout=timeout_s)
-        return ResponseStream(self, call, query_id, is_resumed=method == _SUBSCRIBE)
+        return ResponseStream(self, call, is_resumed=method == _SUBSCRIBE)
 
     def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
         """Sends a stream of one or more requests, and returns the server's single response.
@@ -168,6 +169,18 @@ class Endpoint:
         receive = partial(self._outcome, next, call, None, interrupt=call.cancel)
         return iter(receive, None), call.cancel
 
+    def open_call(self, method: Method, timeout_s: float | None = None) -> DuplexCall:
+        """Starts a call that streams in both directions, and needs no thread."""
+        try:
+            with InsideGrpc():
+                return DuplexCall(self._channel, method.numbered().path, self._metadata, timeout_s)
+        except ValueError as error:
+            raise closed_error() from error
+
+    def receive(self, call: DuplexCall, request: bytes | None = None) -> bytes | None:
+        """Like :meth:`DuplexCall.receive`, but raises the client's exceptions."""
+        return cast("bytes | None", self._outcome(call.receive, request))
+
     def close(self) -> None:
         """Cancels running calls and closes the channel."""
         self._closed = True
@@ -209,7 +222,7 @@ class Endpoint:
     def _error(self, error: grpc.RpcError) -> Error:
         call = cast(grpc.Call, error)
         found = as_client_error(from_rpc_error(error))
-        if _is_from_server(error):
+        if is_from_server(error):
             return found
         if self._closed:
             return closed_error()
@@ -238,12 +251,11 @@ class Endpoint:
 class ResponseStream:
     """Iterates over the responses of one call. The constructor waits for the first response."""
 
-    def __init__(self, endpoint: Endpoint, call: Any, query_id: str, is_resumed: bool) -> None:
+    def __init__(self, endpoint: Endpoint, call: Any, is_resumed: bool) -> None:
         """``is_resumed``: the caller resumes a broken stream, so a fork may interrupt it."""
         self._interrupt = call.cancel if is_resumed else None
         self._endpoint = endpoint
         self._call = call
-        self._query_id = query_id
         self._ahead: list[Any] = []
         try:
             self._ahead = list(islice(self, 1))
@@ -257,22 +269,23 @@ class ResponseStream:
     def __next__(self) -> Any:
         if self._ahead:
             return self._ahead.pop()
-        try:
-            return self._endpoint._outcome(next, self._call, interrupt=self._interrupt)
-        except Error as error:
-            # Add the query id to client-side errors too, to find the query in the server's log.
-            if self._query_id and not _is_from_server(error.__cause__):
-                error.metadata.setdefault("query_id", self._query_id)
-            raise
+        return self._endpoint._outcome(next, self._call, interrupt=self._interrupt)
 
     def close(self) -> None:
         """Cancels the call if it is still running."""
         self._call.cancel()
 
 
-def _is_from_server(error: object) -> bool:
-    trailing = error.trailing_metadata() if isinstance(error, grpc.Call) else None
+def is_from_server(error: object) -> bool:
+    """True for a gRPC error that Alder's server has sent."""
+    is_call = isinstance(error, grpc.Call | grpc.aio.AioRpcError)
+    trailing = cast(grpc.Call, error).trailing_metadata() if is_call else None
     return any(key == DETAILS_KEY for key, _ in trailing or ())
+
+
+def error_in(status: bytes) -> Error:
+    """The error that a server has sent in a message of a stream."""
+    return as_client_error(from_details(status) or AlderError(Reason.INTERNAL, "the call failed"))
 
 
 def closed_error() -> OperationalError:

@@ -15,13 +15,14 @@ from typing import Final
 import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
-from alder.client.endpoint import NoAnswer, ResponseStream
+from alder.client.query_streams import QueryResponses
 from alder.client.token import Token
 from alder.client.transactions import Responses
+from alder.common_errors import incomplete_result
 from alder.conversion.json_type import marked, with_schema
+from alder.conversion.plain_rows import PlainRows
 from alder.conversion.values import Row, rows
-from alder.dbapi_errors import Error, InternalError
-from alder.errors import Reason
+from alder.dbapi_errors import Error, as_client_error
 from alder.rpc.plan_classes import label_of
 from alder.v1 import leaf_pb2, query_pb2
 
@@ -225,21 +226,32 @@ class ResultStream:
     The constructor waits for the schema.
     """
 
-    def __init__(self, responses: ResponseStream | Responses) -> None:
+    def __init__(self, responses: QueryResponses | Responses) -> None:
         self._responses = responses
-        self._source = _ArrowSource(responses)
         self._trailer: query_pb2.ExecuteTrailer | None = None
         self._info: ResultInfo | None = None
-        self._batches = self._read()
+        if (first := next(responses, None)) is None:
+            raise self._broken()
+        self._plain: Iterator[PlainRows] | None = None
+        self._batches: Iterator[pa.RecordBatch]
+        if first.plain_columns:
+            plain = PlainRows.from_response(first)
+            self._sent_schema = plain.schema.arrow
+            self._plain = self._read_plain(plain, first.trailer)
+            self._batches = map(PlainRows.to_batch, self._plain)
+            return
+        source = _ArrowSource(chain([first], responses))
         try:
-            self._reader = pa.ipc.open_stream(self._source.whole() or self._source)
+            reader = pa.ipc.open_stream(source.whole() or source)
         except (pa.ArrowException, OSError) as error:
             raise self._broken() from error
+        self._sent_schema = reader.schema
+        self._batches = self._read(reader, source)
 
     @cached_property
     def schema(self) -> pa.Schema:
         """The Arrow schema of the result. JSON columns have the extension type ``arrow.json``."""
-        return pa.schema([marked(field) for field in self._reader.schema])
+        return pa.schema([marked(field) for field in self._sent_schema])
 
     @property
     def info(self) -> ResultInfo | None:
@@ -260,25 +272,34 @@ class ResultStream:
 
     def rows(self) -> Iterator[Row]:
         """The rows that were not read yet, as Python values."""
+        if self._plain is not None:
+            return chain.from_iterable(map(PlainRows.rows, self._plain))
         return chain.from_iterable(map(rows, self))
 
     def close(self) -> None:
         """Cancels the query if its result has not arrived completely."""
         self._responses.close()
 
-    def _read(self) -> Iterator[pa.RecordBatch]:
+    def _read_plain(
+        self, plain: PlainRows, trailer: query_pb2.ExecuteTrailer
+    ) -> Iterator[PlainRows]:
+        if plain.num_rows:
+            yield plain
+        self._trailer = trailer
+
+    def _read(
+        self, reader: pa.RecordBatchReader, source: "_ArrowSource"
+    ) -> Iterator[pa.RecordBatch]:
         try:
-            yield from self._reader
+            yield from reader
         except (pa.ArrowException, OSError) as error:
             raise self._broken() from error
-        self._trailer = self._source.drain()
+        self._trailer = source.drain()
         if self._trailer is None:
             raise self._broken()
 
     def _broken(self) -> Error:
-        return InternalError(
-            Reason.INTERNAL, "the result ended before it was complete; retry the query"
-        )
+        return as_client_error(incomplete_result())
 
 
 class _ArrowSource(io.RawIOBase):
@@ -287,7 +308,7 @@ class _ArrowSource(io.RawIOBase):
     The reader also saves the trailer, which follows the data.
     """
 
-    def __init__(self, responses: ResponseStream | Responses) -> None:
+    def __init__(self, responses: Iterator[query_pb2.ExecuteResponse]) -> None:
         super().__init__()
         self._responses = responses
         self._piece = memoryview(b"")
@@ -322,13 +343,7 @@ class _ArrowSource(io.RawIOBase):
 
     def _fill(self) -> bool:
         while not self._piece:
-            try:
-                response = next(self._responses, None)
-            except NoAnswer:
-                if self._trailer is None:
-                    raise
-                return False  # The result is complete; only the status of the call was lost.
-            if response is None:
+            if (response := next(self._responses, None)) is None:
                 return False
             if response.HasField("trailer"):
                 self._trailer = response.trailer

@@ -9,13 +9,13 @@ from queue import SimpleQueue
 from typing import Final
 
 from alder.client.channel import Channel
-from alder.client.endpoint import Endpoint, NoAnswer
+from alder.client.endpoint import Endpoint, NoAnswer, error_in
 from alder.client.new_sources import proving_sources
 from alder.client.token import Token
 from alder.conversion import documents
 from alder.conversion.tables import Table
-from alder.dbapi_errors import Error, OperationalError, as_client_error, invalid_argument
-from alder.errors import AlderError, Reason, from_details
+from alder.dbapi_errors import Error, OperationalError, invalid_argument
+from alder.errors import Reason
 from alder.v1 import query_pb2
 from alder.v1.query_pb2 import SessionRequest, SessionResponse, TransactionRequest
 
@@ -213,8 +213,7 @@ class Transaction:
 
 def _unless_failed(response: SessionResponse) -> SessionResponse:
     if response.error:
-        error = from_details(response.error) or AlderError(Reason.INTERNAL, "the request failed")
-        raise as_client_error(error)
+        raise error_in(response.error)
     return response
 
 

@@ -78,7 +78,7 @@ def _values(column: pa.Array) -> list[Any]:
     else:
         coarse = in_microseconds(data_type)
         values = (column if coarse is None else column.cast(coarse, safe=False)).to_pylist()
-    convert = _of_json if is_json(data_type) else _converter(data_type)
+    convert = json_value if is_json(data_type) else _converter(data_type)
     return values if convert is None else [None if v is None else convert(v) for v in values]
 
 
@@ -99,7 +99,7 @@ def _converter(data_type: pa.DataType) -> Callable[[Any], Any] | None:
     return None
 
 
-def _of_json(text: str) -> Any:
+def json_value(text: str) -> Any:
     """Parses JSON text that holds a scalar. The text of a list or object is returned unparsed.
 
     A fraction that a float would round becomes a Decimal.

@@ -209,7 +209,7 @@ class SavedQuery(_message.Message):
     def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ...) -> None: ...
 
 class ExecuteRequest(_message.Message):
-    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result", "parts", "owner_proof", "session")
+    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result", "parts", "owner_proof", "session", "plain_rows")
     SQL_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     MIN_POSITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -234,6 +234,7 @@ class ExecuteRequest(_message.Message):
     PARTS_FIELD_NUMBER: _ClassVar[int]
     OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    PLAIN_ROWS_FIELD_NUMBER: _ClassVar[int]
     sql: str
     parameters: _containers.RepeatedCompositeFieldContainer[Parameter]
     min_positions: _containers.RepeatedCompositeFieldContainer[MinPositions]
@@ -258,7 +259,8 @@ class ExecuteRequest(_message.Message):
     parts: PartsRequest
     owner_proof: str
     session: str
-    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Union[ParameterSets, _Mapping]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
+    plain_rows: bool
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Union[ParameterSets, _Mapping]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ..., session: _Optional[str] = ..., plain_rows: _Optional[bool] = ...) -> None: ...
 
 class PartsRequest(_message.Message):
     __slots__ = ("sql", "cut", "count", "part")
@@ -380,12 +382,18 @@ class Inserted(_message.Message):
     def __init__(self, rows: _Optional[int] = ..., position: _Optional[str] = ..., sets: _Optional[int] = ...) -> None: ...
 
 class ExecuteResponse(_message.Message):
-    __slots__ = ("arrow", "trailer")
+    __slots__ = ("arrow", "trailer", "plain_schema", "plain_columns", "error")
     ARROW_FIELD_NUMBER: _ClassVar[int]
     TRAILER_FIELD_NUMBER: _ClassVar[int]
+    PLAIN_SCHEMA_FIELD_NUMBER: _ClassVar[int]
+    PLAIN_COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
     arrow: bytes
     trailer: ExecuteTrailer
-    def __init__(self, arrow: _Optional[bytes] = ..., trailer: _Optional[_Union[ExecuteTrailer, _Mapping]] = ...) -> None: ...
+    plain_schema: bytes
+    plain_columns: bytes
+    error: bytes
+    def __init__(self, arrow: _Optional[bytes] = ..., trailer: _Optional[_Union[ExecuteTrailer, _Mapping]] = ..., plain_schema: _Optional[bytes] = ..., plain_columns: _Optional[bytes] = ..., error: _Optional[bytes] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
     __slots__ = ("sql", "parameters", "position", "without_snapshot", "time_zone", "query_id")

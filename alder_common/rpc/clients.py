@@ -17,6 +17,7 @@ import grpc.aio
 from alder.errors import DETAILS_KEY, AlderError, Reason, Silent, Unreachable, from_rpc_error
 from alder.protocol import protocol_mismatch
 from alder.rpc.methods import methods
+from alder.rpc.repeated_calls import REUSABLE, repeated
 from alder.rpc.security import tls_mistake
 from alder.v1 import (
     access_pb2,
@@ -44,7 +45,7 @@ from alder_common.messages.log_read import parsed_read
 from alder_common.messages.piece import parsed_response
 from alder_common.messages.push import serialized
 from alder_common.rpc.append_forwarder import AppendForwarder, OpenStream
-from alder_common.rpc.reused_streams import REUSABLE, ReusedStreams, repeated
+from alder_common.rpc.reused_streams import ReusedStreams
 from alder_common.rpc.uploads import Upload
 
 _PEERS: Final = {
@@ -155,7 +156,7 @@ def _client(
         codecs = serializers.get(method.name), parsers.get(method.name)
         wrap = _stream if method.server_streaming else _unary
         calls[method.name] = call = wrap(method.numbered().on(channel, *codecs), peer)
-        if method.path in REUSABLE:
+        if method.path in REUSABLE and service == "Leaf":  # Nodes rarely send queries.
             open_stream = partial(repeated(method).numbered().on(channel, bytes), None)
             convert = partial(_error, peer=peer)
             calls[method.name] = ReusedStreams(call, open_stream, convert, _late(peer)).call

@@ -1,43 +1,23 @@
-"""Runs one call after another on an open stream, which costs half as much CPU as a call each.
-
-`Leaf.Execute` is also served under its name plus `Many`, as a stream in both directions. A request
-there is the timeout in seconds, as a little-endian double, and then the usual message. Its last
-response has the trailer. A stream carries one call at a time, so errors, cancellation and flow
-control work as for any call: they end or stall the stream.
-"""
+"""Makes a node's calls on streams that stay open (:mod:`alder.rpc.repeated_calls`)."""
 
 import asyncio
 import math
-import struct
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import grpc
 import grpc.aio
 
 from alder.errors import AlderError, Reason
-from alder.rpc.methods import Method
+from alder.rpc.repeated_calls import join_request
 
-REUSABLE: Final = frozenset({"/alder.v1.Leaf/Execute"})
 IDLE_S: Final = 0.5
 """A stream is opened only for calls that follow each other this closely, and is closed then."""
 AGE_S_MAX: Final = 5.0
 """Streams are replaced so often, so that they move to new connections and certificates."""
-_TIMEOUT: Final = struct.Struct("<d")
-
-
-def repeated(method: Method) -> Method:
-    """The variant of a method that takes any number of requests."""
-    return replace(method, path=f"{method.path}Many", client_streaming=True)
-
-
-def split_request(data: bytes) -> tuple[float | None, bytes]:
-    """The timeout and the serialized message of a request on a stream."""
-    (timeout_s,) = _TIMEOUT.unpack_from(data)
-    return timeout_s if math.isfinite(timeout_s) else None, data[_TIMEOUT.size :]
 
 
 @dataclass(slots=True)
@@ -80,10 +60,9 @@ class ReusedStreams:
             loop = asyncio.get_running_loop()
             timer = None if timeout_s is None else loop.call_later(timeout_s, stream.time_out)
             try:
-                header = _TIMEOUT.pack(math.inf if timeout_s is None else timeout_s)
                 # If the stream has ended, the read says how.
                 with suppress(asyncio.InvalidStateError, grpc.aio.AioRpcError):
-                    await stream.call.write(header + request.SerializeToString())
+                    await stream.call.write(join_request(timeout_s, request))
                 while not is_complete and (one := await stream.call.read()) is not grpc.aio.EOF:
                     is_answered, is_complete = True, one.HasField("trailer")
                     yield one

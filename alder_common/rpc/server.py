@@ -7,7 +7,7 @@ its traceback, and the client gets an INTERNAL error without the exception's mes
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -25,16 +25,16 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from alder.auth import tokens
 from alder.auth.model import TOKEN_CHARACTERS_MAX, Credentials
-from alder.common_errors import invalid, unavailable, unsupported
+from alder.common_errors import incomplete_result, invalid, unavailable, unsupported
 from alder.errors import DETAILS_KEY, AlderError, Reason
 from alder.protocol import PROTOCOL, numbered_path, protocol_mismatch, split_path
 from alder.rpc.methods import CHANNEL_OPTIONS, IDLE_MS_MAX, LEADER_HEALTH, Method, methods
+from alder.rpc.repeated_calls import REUSABLE, SERVED_S_MAX, repeated, split_request
 from alder.rpc.security import AUTHORIZATION
 from alder.rpc.tls import TlsFiles
 from alder_common.logs.queries import QUERY_ID
 from alder_common.rpc.caller import CALLER, CREDENTIALS, ON_BEHALF_KEY
 from alder_common.rpc.older_callers import HEARTBEAT, for_older_callers
-from alder_common.rpc.reused_streams import REUSABLE, repeated, split_request
 
 logger = logging.getLogger(__name__)
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -67,6 +67,7 @@ REASON_KEY: Final = "alder-reason"
 """The trailing metadata with an error's reason, for clients that don't decode status details."""
 _TRAILER: Final = "trailer"
 """The field that marks the last response of a query or a fragment."""
+_ERROR: Final = "error"
 _SERIALIZE: Final = methodcaller("SerializeToString")
 
 
@@ -101,6 +102,7 @@ class Server:
         self._authenticate = authenticate
         self._tls = tls
         self._is_stopping = False
+        self._open_streams: set[_OpenStream] = set()
         self._names = [HEALTH.full_name, REFLECTION.full_name]
         self._handlers: dict[str, Handler] = {}
         """The handlers by path: with our protocol number, and without one for older callers."""
@@ -177,6 +179,8 @@ class Server:
     async def stop(self, grace_s: float) -> None:
         """Refuses new calls, and cancels the calls that still run after ``grace_s`` seconds."""
         self._is_stopping = True
+        for stream in self._open_streams:
+            stream.end()
         await self._health.enter_graceful_shutdown()
         await self._server.stop(grace_s)
 
@@ -257,45 +261,56 @@ class Server:
 
             On the wire this is a stream too, but a small result takes one write instead of two.
             """
-            last = b""
             try:
                 request = await self._admit(method, request, context)
-                async with aclosing(call(request, timeout_s=context.time_remaining())) as responses:
-                    async for response in responses:
-                        if response.HasField(_TRAILER):
-                            last = response.SerializeToString()
-                        else:
-                            await context.write(response.SerializeToString())
+                responses = call(request, timeout_s=context.time_remaining())
+                return await _write_all_but_last(context, responses)
             except grpc.aio.BaseError:
                 raise  # The client has gone.
             except Exception as error:
                 await _abort(context, method, error)
                 raise
-            return last
 
         if method.server_streaming and _TRAILER in method.response.DESCRIPTOR.fields_by_name:
             return self._register(replace(method, server_streaming=False), result, bytes)
         return self._register(method, stream if method.server_streaming else unary)
 
     def _repeating(self, method: Method, call: Any) -> Handler:
-        """Serves one call after another (:mod:`alder_common.rpc.reused_streams`)."""
+        """Serves one call after another (:mod:`alder.rpc.repeated_calls`)."""
+        reports_errors = _ERROR in method.response.DESCRIPTOR.fields_by_name
+
+        async def answer(data: bytes, context: Context) -> bytes:
+            """Returns the last response, which is still to be written."""
+            QUERY_ID.set("")
+            try:
+                if self._authenticate:  # The credentials may have been revoked.
+                    await self._authenticate(method.path)
+                timeout_s, request = split_request(data)
+                responses = call(method.request.FromString(request), timeout_s=timeout_s)
+                if last := await _write_all_but_last(context, responses):
+                    return last
+                raise incomplete_result()
+            except Exception as error:
+                if not reports_errors:
+                    raise
+                status = _for_caller(method, error).to_status().SerializeToString()
+                return method.response(**{_ERROR: status}).SerializeToString()
 
         async def serve(requests: Any, context: Context) -> None:
+            stream = _OpenStream(context)
+            self._open_streams.add(stream)
             try:
                 await self._admit(replace(method, client_streaming=True), requests, context)
-                while isinstance(data := await context.read(), bytes) and not self._is_stopping:
-                    if self._authenticate:  # The credentials may have been revoked.
-                        await self._authenticate(method.path)
-                    timeout_s, request = split_request(data)
-                    running = call(method.request.FromString(request), timeout_s=timeout_s)
-                    async with aclosing(running) as responses:
-                        async for response in responses:
-                            await _write(context, response)
+                while not self._is_stopping and (data := await stream.read()) is not None:
+                    await _write(context, await answer(data, context))
             except Exception as error:
                 await _abort(context, method, error)
                 raise
+            finally:
+                self._open_streams.remove(stream)
+                stream.end()
 
-        handler: Any = grpc.stream_stream_rpc_method_handler(serve, None, _SERIALIZE)
+        handler: Any = grpc.stream_stream_rpc_method_handler(serve)
         return cast(Handler, handler)
 
     def _register(
@@ -331,6 +346,41 @@ class Server:
         raise invalid(f"the request to {method.path} is not a valid {method.request.__name__}")
 
 
+class _OpenStream:
+    """The requests of a stream that the server ends between two calls, never during one."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._is_ending = False
+        self._reader: asyncio.Task[Any] | None = None
+        self._age_limit: asyncio.TimerHandle | None = None
+
+    async def read(self) -> bytes | None:
+        """Waits for the next request. Returns None if either side has ended the stream."""
+        if self._is_ending:
+            return None
+        task = self._reader = asyncio.current_task()
+        try:
+            data = await self._context.read()
+        except asyncio.CancelledError:
+            if not (self._is_ending and task) or task.uncancel():
+                raise
+            return None
+        finally:
+            self._reader = None
+        if self._age_limit is None:
+            self._age_limit = asyncio.get_running_loop().call_later(SERVED_S_MAX, self.end)
+        return data if isinstance(data, bytes) else None
+
+    def end(self) -> None:
+        """Ends the stream now, or after its running call."""
+        if self._age_limit:
+            self._age_limit.cancel()
+        if self._reader and not self._is_ending:
+            self._reader.cancel()
+        self._is_ending = True
+
+
 class _Router(grpc.GenericRpcHandler):
     def __init__(self, route: Callable[[str], Handler | None]) -> None:
         self._route = route
@@ -360,7 +410,22 @@ def _credentials(context: Context, mutual: bool) -> Credentials:
     )
 
 
-async def _write(context: Context, response: Message) -> None:
+async def _write_all_but_last(context: Context, responses: AsyncGenerator[Any]) -> bytes:
+    """Returns the serialized response with the trailer; b"" if there is none.
+
+    So the work has ended, and has freed what it held, when the caller has the whole result.
+    """
+    last = b""
+    async with aclosing(responses):
+        async for response in responses:
+            if response.HasField(_TRAILER):
+                last = response.SerializeToString()
+            else:
+                await _write(context, response.SerializeToString())
+    return last
+
+
+async def _write(context: Context, response: Message | bytes) -> None:
     try:
         await context.write(response)
     except grpc.aio.InternalError:
@@ -369,6 +434,11 @@ async def _write(context: Context, response: Message) -> None:
 
 
 async def _abort(context: Context, method: Method, error: Exception) -> None:
+    failure = _for_caller(method, error)
+    await context.abort(failure.code, failure.message, _details(failure))
+
+
+def _for_caller(method: Method, error: Exception) -> AlderError:
     if not isinstance(error, AlderError):
         logger.error("%s failed", method.path, exc_info=error)
     # gRPC keeps the error until the next call, and the frames of a query hold its rows and files.
@@ -379,7 +449,7 @@ async def _abort(context: Context, method: Method, error: Exception) -> None:
         )
         if query_id := QUERY_ID.get():
             error.metadata["query_id"] = query_id
-    await context.abort(error.code, error.message, _details(error))
+    return error
 
 
 def _details(error: AlderError) -> tuple[tuple[str, bytes | str], ...]:
