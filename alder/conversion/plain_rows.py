@@ -20,13 +20,12 @@ import pyarrow as pa
 
 from alder.conversion.arrow_ipc import to_bytes
 from alder.conversion.json_type import is_json, marked
-from alder.conversion.values import Row, json_value
+from alder.conversion.values import HUGEINT, TIMESTAMP, Row, json_value
 from alder.v1.query_pb2 import ExecuteResponse
 
 VALUES_MAX: Final = 1_000
 _SCHEMA_BYTES_MAX: Final = 16 << 10
 """Schemas are cached, and the name of a column can be as long as a statement."""
-TIMESTAMP: Final = pa.timestamp("us")
 _EPOCH: Final = datetime(1970, 1, 1)
 _EPOCH_ORDINAL: Final = _EPOCH.toordinal()
 _MICROSECOND: Final = timedelta(microseconds=1)
@@ -36,7 +35,7 @@ _ARRAY_CODES: Final[Mapping[pa.DataType, str]] = {
     pa.uint8(): "B", pa.uint16(): "H", pa.uint32(): "I", pa.uint64(): "Q",
     pa.float32(): "f", pa.float64(): "d", pa.date32(): "i", TIMESTAMP: "q",
 }  # fmt: skip
-_PLAIN_TYPES: Final = {*_ARRAY_CODES, pa.string(), pa.bool_(), pa.null()}
+_PLAIN_TYPES: Final = {*_ARRAY_CODES, HUGEINT, pa.string(), pa.bool_(), pa.null()}
 Convert = Callable[[Any], Any]
 
 
@@ -100,7 +99,10 @@ def _encode(table: pa.Table, schema: PlainSchema) -> bytes | None:
             value if value is None or math.isfinite(value) else _DOUBLE.pack(value).hex()
             for value in columns[index]
         ]
-    return orjson.dumps(columns)
+    try:
+        return orjson.dumps(columns, default=int)  # A HUGEINT is a Decimal here.
+    except orjson.JSONEncodeError:  # It needs more than 64 bits.
+        return None
 
 
 def _numbers(times: pa.ChunkedArray, kind: pa.DataType, convert: Convert) -> list[int | None]:
@@ -165,6 +167,8 @@ def _array(values: Sequence[Any], kind: pa.DataType) -> pa.Array:
     if kind == pa.string():
         texts = [(value or "").encode() for value in values]
         buffers = [array("i", accumulate(map(len, texts), initial=0)), b"".join(texts)]
+    elif kind == HUGEINT:
+        buffers = [b"".join((value or 0).to_bytes(16, "little", signed=True) for value in values)]
     elif kind == pa.bool_():
         buffers = [_bitmap(list(map(bool, values)))]
     else:

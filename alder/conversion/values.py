@@ -22,8 +22,8 @@ from alder.conversion.json_type import is_json
 from alder.conversion.times import has_other_times, in_microseconds, innermost, python_value
 
 Row = tuple[Any, ...]
-_HUGEINT: Final = pa.decimal128(38, 0)
-_TIMESTAMP: Final = pa.timestamp("us")
+HUGEINT: Final = pa.decimal128(38, 0)
+TIMESTAMP: Final = pa.timestamp("us")
 _PLAIN_TYPES: Final = {one.id for one in (pa.string(), pa.int64(), pa.float64(), pa.bool_())}
 
 
@@ -41,7 +41,7 @@ def plain_type(data_type: pa.DataType) -> pa.DataType:
 
 def is_hugeint(data_type: pa.DataType) -> bool:
     """True for integers of 128 bits."""
-    return bool(data_type.equals(_HUGEINT))
+    return bool(data_type.equals(HUGEINT))
 
 
 def unique_names(names: Iterable[str]) -> list[str]:
@@ -64,7 +64,7 @@ def _values(column: pa.Array) -> list[Any]:
     data_type = column.type
     if data_type.id in _PLAIN_TYPES:
         return cast(list[Any], column.to_pylist())
-    if data_type == _TIMESTAMP and len(column) and not column.null_count:
+    if data_type == TIMESTAMP and len(column) and not column.null_count:
         # numpy is much faster here. Arrow's own conversion to numpy would import pandas.
         own = np.frombuffer(column.buffers()[1], "datetime64[us]", len(column), 8 * column.offset)
         if {*map(type, times := own.tolist())} == {datetime}:

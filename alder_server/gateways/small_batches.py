@@ -7,18 +7,18 @@ batch and removed in a small one.
 
 import math
 from collections.abc import Callable
-from datetime import datetime, timedelta
-from typing import Any, Final
+from functools import lru_cache
+from typing import Any, Final, NoReturn
 
 import orjson
 import pyarrow as pa
 
-from alder.conversion.json_type import is_json
-from alder.conversion.values import unique_names
+from alder.conversion.json_type import JSON, is_json, marked
+from alder.conversion.plain_rows import Convert, PlainRows, PlainSchema, date_of, datetime_of
+from alder.conversion.values import TIMESTAMP, unique_names
 
 VALUES_MAX: Final = 1_000
 _UNCHANGED: Final = (pa.bool_(), pa.string(), pa.date32())
-_EPOCH: Final = datetime(1970, 1, 1)
 
 
 def json_rows(rows: pa.Table, schema: pa.Schema) -> list[dict[str, object]] | None:
@@ -38,6 +38,41 @@ def json_rows(rows: pa.Table, schema: pa.Schema) -> list[dict[str, object]] | No
         columns.append(values)
     names = unique_names(schema.names)
     return [dict(zip(names, row, strict=True)) for row in zip(*columns, strict=True)]
+
+
+def plain_lines(rows: PlainRows) -> list[bytes] | None:
+    """The same bytes as from ``row_text.lines``; None if DuckDB must format these rows."""
+    names, converters = _plain_format(rows.schema)
+    try:
+        lines = [
+            orjson.dumps(dict(zip(names, row, strict=True))) for row in rows.convert(converters)
+        ]
+    except OverflowError:
+        return None
+    # DuckDB writes the escapes of control characters in upper case.
+    return None if b"\\u00" in b"".join(lines) else lines
+
+
+@lru_cache(maxsize=256)
+def _plain_format(schema: PlainSchema) -> tuple[list[str], dict[int, Convert]]:
+    by_type: dict[pa.DataType, Convert] = {
+        JSON: _json,
+        TIMESTAMP: _time,
+        pa.date32(): date_of,
+        pa.float64(): _without_exponent,
+        pa.float32(): _refuse,
+    }
+    kinds = enumerate(marked(field).type for field in schema.arrow)
+    converters = {index: by_type[kind] for index, kind in kinds if kind in by_type}
+    return unique_names(schema.arrow.names), converters
+
+
+def _without_exponent(number: float) -> float:
+    return number if not number or 1e-5 <= abs(number) < 1e16 else _refuse(number)
+
+
+def _refuse(number: float) -> NoReturn:
+    raise OverflowError
 
 
 def _values(column: pa.ChunkedArray, kind: pa.DataType) -> list[object] | None:
@@ -70,5 +105,5 @@ def _json(text: str) -> orjson.Fragment:
 
 
 def _time(microseconds: int) -> str:
-    time = _EPOCH + timedelta(microseconds=microseconds)
+    time = datetime_of(microseconds)
     return time.isoformat().rstrip("0") if time.microsecond else time.isoformat()

@@ -1,5 +1,7 @@
 """Streams a query result as JSON or CSV, formatting values the same way as `alder sql`."""
 
+import asyncio
+from functools import lru_cache
 from typing import Final
 
 import orjson
@@ -8,10 +10,12 @@ import pyarrow as pa
 from alder.client.results import ResultInfo
 from alder.conversion.json_rows import csv_header
 from alder.conversion.json_type import marked, with_schema
+from alder.conversion.plain_rows import PlainRows, PlainSchema
 from alder.v1 import query_pb2
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.pieces import Pieces
 from alder_server.gateways.row_text import describe_columns, joined, lines
+from alder_server.gateways.small_batches import plain_lines
 
 MEDIA_TYPES: Final = {
     "json": JSON,
@@ -26,41 +30,63 @@ class TextWriter:
 
     def __init__(self, form: str, rows_max: int | None) -> None:
         self._form = form
+        self._separator = b",\n" if form == "json" else b"\n"
         self._rows_max = rows_max
         self._pieces = Pieces()
         self._schema: pa.Schema | None = None
         self._rows = 0
 
-    def write(self, response: query_pb2.ExecuteResponse) -> bytes:
+    async def write(self, response: query_pb2.ExecuteResponse) -> bytes:
         """Converts the next message of a query's response stream to JSON or CSV text.
 
         Raises AlderError(UNSUPPORTED) if a value can't be written as text.
         """
+        if response.plain_columns:
+            text = await self._write_plain(PlainRows.from_response(response))
+        else:
+            text = await asyncio.to_thread(self._write_arrow, response)
+        if self._form == "json" and response.HasField("trailer"):
+            text += b'\n],"info":%s}\n' % orjson.dumps(_info(response.trailer))
+        return text
+
+    async def _write_plain(self, plain: PlainRows) -> bytes:
+        wanted = plain if self._rows_max is None else plain.slice(0, self._rows_max)
+        if self._form == "csv" or (rows := plain_lines(wanted)) is None:
+            return await asyncio.to_thread(self._write_table, pa.table(plain.to_batch()))
+        head = _plain_head(self._form, plain.schema)
+        return head + self._framed(self._separator.join(rows)) if rows else head
+
+    def _write_arrow(self, response: query_pb2.ExecuteResponse) -> bytes:
         table = self._pieces.add(response.arrow, response.HasField("trailer"))
-        if table is None:
-            return b""
+        return b"" if table is None else self._write_table(table)
+
+    def _write_table(self, table: pa.Table) -> bytes:
         parts = []
         if self._schema is None:
             self._schema = pa.schema(map(marked, table.schema))
-            parts.append(self._head(self._schema))
+            parts.append(_head(self._form, self._schema))
         wanted = table if self._rows_max is None else table[: self._rows_max - self._rows]
         for batch in filter(len, wanted.to_batches()):
-            parts.append(self._text(with_schema(batch, self._schema)))
+            rows = lines(with_schema(batch, self._schema), self._form)
+            parts.append(self._framed(joined(rows, self._separator)))
             self._rows += batch.num_rows
-        if self._form == "json" and response.HasField("trailer"):
-            parts.append(b'\n],"info":%s}\n' % orjson.dumps(_info(response.trailer)))
         return b"".join(parts)
 
-    def _head(self, schema: pa.Schema) -> bytes:
+    def _framed(self, rows: bytes) -> bytes:
         if self._form == "json":
-            return b'{"columns":%s,"rows":[' % orjson.dumps(describe_columns(schema))
-        return f"{csv_header(schema.names)}\n".encode() if self._form == "csv" else b""
+            return (b",\n" if self._rows else b"\n") + rows
+        return rows + b"\n"
 
-    def _text(self, batch: pa.RecordBatch) -> bytes:
-        rows = lines(batch, self._form)
-        if self._form == "json":
-            return (b",\n" if self._rows else b"\n") + joined(rows, b",\n")
-        return joined(rows, b"\n") + b"\n"
+
+def _head(form: str, schema: pa.Schema) -> bytes:
+    if form == "json":
+        return b'{"columns":%s,"rows":[' % orjson.dumps(describe_columns(schema))
+    return f"{csv_header(schema.names)}\n".encode() if form == "csv" else b""
+
+
+@lru_cache(maxsize=256)
+def _plain_head(form: str, schema: PlainSchema) -> bytes:
+    return _head(form, schema.arrow)
 
 
 def _info(trailer: query_pb2.ExecuteTrailer) -> dict[str, object]:

@@ -6,8 +6,9 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any, Final, cast
 
-from alder.common_errors import invalid, unsupported
-from alder.errors import AlderError, Reason
+from starlette.responses import Response
+
+from alder.common_errors import incomplete_result, invalid, unsupported
 from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
 from alder_server.gateways.http.call import Call, media_type, members
@@ -59,9 +60,20 @@ async def answer(call: Call) -> None:
         )
     request.traceparent = call.request.headers.get("traceparent", "")
     writer = None if form == "arrow" else TextWriter(form, rows_max)
+    request.plain_rows = form in ("json", "jsonl")
     responses = cast("_Responses", call.backend.query.execute(request, timeout_s))
-    async with aclosing(responses), aclosing(_pieces(responses, writer)) as pieces:
-        await call.stream(pieces, MEDIA_TYPES[form])
+    async with aclosing(responses):
+        if (first := await anext(responses, None)) is None:
+            raise incomplete_result()
+        if not first.HasField("trailer"):
+            async with aclosing(_pieces(first, responses, writer)) as pieces:
+                del first
+                await call.stream(pieces, MEDIA_TYPES[form])
+            return
+        body = await _convert(first, writer)
+        await anext(responses, None)  # Lets the query end as one that was answered.
+    # One write, where a streamed response takes three.
+    await call.respond(Response(body, headers={"content-type": MEDIA_TYPES[form]}))
 
 
 def format_of(named: str | None, accept: str | None) -> str:
@@ -86,14 +98,18 @@ def body_members(call: Call, text: str, kinds: Mapping[str, str]) -> Mapping[str
     return members(text, kinds) if is_object else {"sql": text}
 
 
-async def _pieces(responses: _Responses, writer: TextWriter | None) -> AsyncGenerator[bytes]:
-    is_whole = False
-    async for response in responses:
-        is_whole = response.HasField("trailer")
-        piece = await asyncio.to_thread(writer.write, response) if writer else response.arrow
-        if piece:
+async def _pieces(
+    response: query_pb2.ExecuteResponse, rest: _Responses, writer: TextWriter | None
+) -> AsyncGenerator[bytes]:
+    while True:
+        if piece := await _convert(response, writer):
             yield piece
-    if not is_whole:
-        raise AlderError(
-            Reason.INTERNAL, "the result ended before it was complete; retry the query"
-        )
+        if (following := await anext(rest, None)) is None:
+            break
+        response = following
+    if not response.HasField("trailer"):
+        raise incomplete_result()
+
+
+async def _convert(response: query_pb2.ExecuteResponse, writer: TextWriter | None) -> bytes:
+    return await writer.write(response) if writer else response.arrow

@@ -1,11 +1,13 @@
 """What a session's database name decides: the dialect of its statements, and its result types."""
 
 import re
+from functools import lru_cache
 from itertools import islice
 from typing import Final
 
 import pyarrow as pa
 
+from alder.conversion.plain_rows import PlainSchema
 from alder.sql.tokens import Kind, tokens
 from alder_server.gateways.postgres.types import ARRAYS, DIALECT_KEY, OID_KEY, Oid, oid_of_field
 
@@ -44,3 +46,9 @@ def postgres_schema(schema: pa.Schema) -> pa.Schema:
         return field.with_metadata({OID_KEY: str(_JSONB.get(oid, oid)), DIALECT_KEY: ""})
 
     return pa.schema(map(labelled, schema))
+
+
+@lru_cache(maxsize=256)
+def postgres_plain_schema(schema: PlainSchema) -> PlainSchema:
+    """Like :func:`postgres_schema`, for a plain result."""
+    return PlainSchema(postgres_schema(schema.arrow))

@@ -112,6 +112,10 @@ class Wire(asyncio.Protocol):
         """Buffers a message until the next :meth:`flush`."""
         self._unsent += message.to_wire()
 
+    def send_small(self, data: bytes) -> None:
+        """Like :meth:`send`, for a message that is already encoded."""
+        self._unsent += data
+
     async def send_encoded(self, data: bytes | memoryview) -> None:
         """Buffers messages that are already encoded.
 
@@ -126,8 +130,9 @@ class Wire(asyncio.Protocol):
 
     async def flush(self) -> None:
         """Waits until the client has read the earlier data, then sends the buffered messages."""
-        with self.silence:
-            await self._writable.wait()
+        if not self._writable.is_set():
+            with self.silence:
+                await self._writable.wait()
         self._write(self._unsent)
         self._unsent = bytearray()
 
@@ -177,7 +182,8 @@ class Wire(asyncio.Protocol):
         No bytes are consumed until the whole message has arrived, so cancelling the call is safe.
         """
         received, begin = self._received, kind_bytes + 4
-        await self._wait_for(begin)
+        if len(received) < begin:
+            await self._wait_for(begin)
         size_bytes = int.from_bytes(received[kind_bytes:begin]) - 4
         if not 0 <= size_bytes <= size_bytes_max:
             raise Fatal(
@@ -186,7 +192,8 @@ class Wire(asyncio.Protocol):
                 f"{size_bytes_max} bytes",
             )
         end = begin + size_bytes
-        await self._wait_for(end)
+        if len(received) < end:
+            await self._wait_for(end)
         message = bytes(received[:kind_bytes]), bytes(received[begin:end])
         del received[:end]
         return message

@@ -1,7 +1,7 @@
 """Executes a session's statements, for both the simple and the extended query protocol."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -10,6 +10,7 @@ import pyarrow as pa
 from pygwire import messages
 
 from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
+from alder.conversion.plain_rows import PlainRows
 from alder.sql.tokens import ROW_VERBS
 from alder.v1.query_pb2 import ParameterSets
 from alder_common.sql.postgres_dialect import DATABASE
@@ -36,7 +37,8 @@ from alder_server.gateways.postgres.session.statements import (
     Show,
     Statement,
 )
-from alder_server.gateways.postgres.values.rows import data_rows
+from alder_server.gateways.postgres.values.plain import plain_data_rows, plain_description
+from alder_server.gateways.postgres.values.rows import data_rows, description
 from alder_server.gateways.postgres.wire import Wire, decoded
 
 COPY_BLOCK_BYTES: Final = 8 << 20
@@ -78,6 +80,13 @@ class Executor:
             portal.result = Result(self._shown(statement.name))
         return self.columns(statement) if portal.result is None else portal.result.schema
 
+    def describe(self, portal: Portal, columns: pa.Schema) -> None:
+        """Sends the RowDescription for a portal, whose result has these columns."""
+        if portal.result is not None and (schema := portal.result.plain_schema) is not None:
+            self._wire.send_small(plain_description(schema, tuple(portal.formats)))
+        else:
+            self._wire.send(description(columns, portal.formats))
+
     def is_write(self, statement: Statement | None) -> bool:
         """True for a statement that runs on the aggregator, but returns only a command tag."""
         return isinstance(statement, Query) and statement.is_write(self._settings.is_postgres)
@@ -100,7 +109,7 @@ class Executor:
         end: messages.PGMessage
         if portal.result is not None:
             self._settings.check_output(portal.result.schema, portal.formats)
-            count = await self._send(portal.result, rows_max, partial(data_rows, portal.formats))
+            count = await self._send(portal.result, rows_max, partial(_data_rows, portal.formats))
             tag = "SHOW" if isinstance(statement, Show) else f"SELECT {count}"
             end = messages.PortalSuspended() if count == rows_max else messages.CommandComplete(tag)
         elif tag := await self._command(portal):
@@ -171,7 +180,7 @@ class Executor:
                 return "DECLARE CURSOR"
             case Fetch(tag, name, count):
                 self._settings.check_output(self._cursor(name).schema, portal.formats)
-                encode = partial(data_rows, portal.formats) if tag == "FETCH" else None
+                encode = partial(_data_rows, portal.formats) if tag == "FETCH" else None
                 return f"{tag} {await self._send(self._cursor(name), count, encode)}"
             case CopyOut() if statement.subscription:
                 await self._queries.subscribe(self._wire, statement, portal.values)
@@ -292,7 +301,7 @@ class Executor:
 
     async def _copy_out(self, statement: CopyOut, portal: Portal) -> int:
         writer = Writer(statement.options)
-        result = await self._queries.run(statement.query, portal.values)
+        result = await self._queries.run(statement.query, portal.values, may_be_plain=False)
         try:
             self._settings.check_output(result.schema, [statement.options.format == "binary"])
             await self._wire.send_encoded(writer.begin(result.schema.names))
@@ -338,9 +347,17 @@ class Executor:
         return bytes(data), False
 
 
-def _is_slow(batch: pa.RecordBatch) -> bool:
+def _data_rows(formats: Sequence[int], batch: pa.RecordBatch | PlainRows) -> bytes | memoryview:
+    if isinstance(batch, PlainRows):
+        return plain_data_rows(tuple(formats), batch)
+    return data_rows(formats, batch)
+
+
+def _is_slow(batch: pa.RecordBatch | PlainRows) -> bool:
     """True for a batch that is large or has nested values.
 
     Encoding such a batch would block the event loop.
     """
+    if isinstance(batch, PlainRows):
+        return False
     return exceeds(batch, SMALL_BYTES) or any(kind.num_fields for kind in batch.schema.types)

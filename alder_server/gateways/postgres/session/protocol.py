@@ -29,7 +29,6 @@ from alder_server.gateways.postgres.session.statements import (
     parse,
 )
 from alder_server.gateways.postgres.types import Oid
-from alder_server.gateways.postgres.values.rows import description
 from alder_server.gateways.postgres.wire import Wire, decoded
 
 REQUEST_BYTES_MAX: Final = 2 << 20
@@ -55,7 +54,9 @@ class Session:
         self._transactions = queries.transactions
         self._executor = Executor(wire, queries)
         self._pipeline = Pipeline(wire, self._executor, queries.settings)
-        self._running: asyncio.Timeout | None = None
+        self._running: asyncio.Task[None] | None = None
+        """The session's task, while it handles a request."""
+        self._is_cancelled = False
 
     async def run(self) -> None:
         """Handles the client's messages until it sends Terminate.
@@ -91,23 +92,25 @@ class Session:
 
         A commit goes on, because its client could not tell afterwards whether it had happened.
         """
-        if self._running and not self._running.expired() and not self._transactions.is_committing:
-            self._running.reschedule(0)
+        if self._running and not self._is_cancelled and not self._transactions.is_committing:
+            self._is_cancelled = self._running.cancel()
 
     async def _answer(self, name: str, handle: Handler, payload: bytes) -> bool:
         """Handles one request message. Returns false if it failed and the client got an error."""
         QUERY_ID.set("")
+        task = self._running = self._wire.task
         try:
-            async with asyncio.timeout(None) as self._running:
-                await self._authenticate(name)
-                if len(payload) > REQUEST_BYTES_MAX:
-                    raise PgError(
-                        State.LIMIT,
-                        f"a {name} message may have at most {REQUEST_BYTES_MAX >> 20} MiB",
-                    )
-                await handle(self, payload)
+            if self._login is not None:
+                await self._authenticate(self._login, name)
+            if len(payload) > REQUEST_BYTES_MAX:
+                raise PgError(
+                    State.LIMIT, f"a {name} message may have at most {REQUEST_BYTES_MAX >> 20} MiB"
+                )
+            await handle(self, payload)
             return True
-        except TimeoutError:
+        except asyncio.CancelledError:
+            if not self._is_cancelled or task.cancelling() > 1:  # The connection has ended.
+                raise
             failure = PgError(
                 State.CANCELLED, "the statement was cancelled at the client's request"
             )
@@ -118,7 +121,9 @@ class Session:
             text = "the statement failed; the server's log says why"
             failure = translated(AlderError(Reason.INTERNAL, text, query_id=QUERY_ID.get()))
         finally:
-            self._running = None
+            if self._is_cancelled:
+                task.uncancel()
+            self._running, self._is_cancelled = None, False
         if isinstance(failure, Fatal):
             raise failure
         self._transactions.note_error()
@@ -126,11 +131,9 @@ class Session:
         await self._wire.flush()
         return False
 
-    async def _authenticate(self, request: str) -> None:
-        if self._login is None:
-            return
+    async def _authenticate(self, login: Login, request: str) -> None:
         before = self._queries.identity
-        now = self._queries.identity = await self._login.authenticate(f"postgres {request}")
+        now = self._queries.identity = await login.authenticate(f"postgres {request}")
         if not before.grants <= now.grants:
             # Open portals may hold rows that the user is no longer allowed to read.
             await self._executor.close_portals()
@@ -166,7 +169,7 @@ class Session:
             portal = Portal(Prepared(statement))
             await self._open("", portal)
             if (columns := await self._executor.start(portal)) is not None:
-                self._wire.send(description(columns, ()))
+                self._executor.describe(portal, columns)
             await self._executor.execute(portal)
             await self._wire.take_turns()
 
@@ -206,14 +209,14 @@ class Session:
 
     async def _describe(self, payload: bytes) -> None:
         message = decoded(messages.Describe, payload)
-        formats: Sequence[int] = ()
         if message.kind == "S":
             prepared = self._executor.statements.get(message.name)
             columns = await self._infer(prepared)
             self._wire.send(messages.ParameterDescription(list(prepared.oids)))
+            portal = Portal(prepared)
         else:
             portal = self._executor.portals.get(message.name)
-            prepared, formats = portal.prepared, portal.formats
+            prepared = portal.prepared
             # If Execute follows, as it usually does, run the query now and use its result's
             # columns.
             runs = portal.result is not None or self._wire.next_kind == b"E"
@@ -223,7 +226,10 @@ class Session:
             else:
                 columns = await self._executor.start(portal)
         prepared.described = columns
-        self._wire.send(messages.NoData() if columns is None else description(columns, formats))
+        if columns is None:
+            self._wire.send(messages.NoData())
+        else:
+            self._executor.describe(portal, columns)
 
     async def _infer(self, prepared: Prepared) -> pa.Schema | None:
         """Infers the types of untyped parameters, and returns the statement's result columns."""

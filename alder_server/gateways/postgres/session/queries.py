@@ -11,10 +11,11 @@ from alder.auth.model import UNRESTRICTED, Right
 from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.client.results import describe_quarantined
+from alder.common_errors import incomplete_result
 from alder.conversion import documents
 from alder.conversion.arrow_ipc import from_bytes, join_chunks
 from alder.conversion.parameters import Parameters, Value, to_proto
-from alder.errors import AlderError, Reason
+from alder.conversion.plain_rows import PlainRows
 from alder.rpc.subscriptions import subscription_of
 from alder.v1 import log_pb2, query_pb2
 from alder_common.rpc.caller import RECHECKS, Recheck
@@ -25,7 +26,7 @@ from alder_server.gateways.pieces import Pieces
 from alder_server.gateways.postgres.catalog.model import SETTINGS_KEY, pid_of
 from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
 from alder_server.gateways.postgres.copying.subscription import send_changes
-from alder_server.gateways.postgres.dialects import postgres_schema
+from alder_server.gateways.postgres.dialects import postgres_plain_schema, postgres_schema
 from alder_server.gateways.postgres.errors import PgError
 from alder_server.gateways.postgres.session.results import Result
 from alder_server.gateways.postgres.session.settings import Settings
@@ -63,7 +64,7 @@ class Queries:
         self._query_ids = (f"{session_id}-{number}" for number in itertools.count(1))
         self.transactions = Transactions(backend.query, self.settings, self.warnings)
 
-    async def run(self, query: Query, values: Sequence[Value]) -> Result:
+    async def run(self, query: Query, values: Sequence[Value], may_be_plain: bool = True) -> Result:
         """Starts a query, and returns its result once the first rows have arrived."""
         if query.of_catalog:
             table = await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
@@ -72,6 +73,7 @@ class Queries:
             await self.transactions.set_modes({})
             return Result(table)
         request = self._request(query, values)
+        request.plain_rows = may_be_plain
         tables = self._tables(request, self.settings.timeout_s)
         rechecks: list[Recheck] = []
         outer = RECHECKS.set(rechecks)
@@ -111,7 +113,7 @@ class Queries:
             one async for one in self._backend.query.execute(request, self.settings.timeout_s)
         ]
         if not (responses and responses[-1].HasField("trailer")):
-            raise _incomplete()
+            raise incomplete_result()
         trailer = responses[-1].trailer
         self._note(trailer)
         if trailer.HasField("inserted"):
@@ -158,9 +160,11 @@ class Queries:
     def _sql(self, query: Query) -> str:
         return PREFIX + query.sql if self.settings.is_postgres else query.sql
 
-    def _labelled(self, table: pa.Table) -> pa.Table:
+    def _labelled(self, table: pa.Table | PlainRows) -> pa.Table | PlainRows:
         if not self.settings.is_postgres:
             return table
+        if isinstance(table, PlainRows):
+            return PlainRows(postgres_plain_schema(table.schema), table.columns)
         return pa.Table.from_arrays(table.columns, schema=postgres_schema(table.schema))
 
     async def columns_to_append(self, collection: str) -> tuple[list[query_pb2.Column], Collection]:
@@ -193,13 +197,16 @@ class Queries:
 
     async def _tables(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None
-    ) -> AsyncGenerator[pa.Table]:
+    ) -> AsyncGenerator[pa.Table | PlainRows]:
         pieces, last = Pieces(), False
         responses = self._backend.query.execute(request, timeout_s)
         try:
             async for response in responses:
                 last = response.HasField("trailer")
-                table = pieces.add(response.arrow, last)
+                if response.plain_columns:
+                    table = PlainRows.from_response(response)
+                else:
+                    table = pieces.add(response.arrow, last)
                 if last:
                     self._note(response.trailer)
                 elif table is not None:
@@ -208,13 +215,14 @@ class Queries:
             if isinstance(responses, AsyncGenerator):
                 await responses.aclose()
         if not last:
-            raise _incomplete()
+            raise incomplete_result()
         # Yield the last rows only now, so the query ends even if the client fetches no more.
         yield self._labelled(table)
 
     def _note(self, trailer: query_pb2.ExecuteTrailer) -> None:
         self.warnings += trailer.warnings
-        self.notices += describe_quarantined(trailer.quarantined)
+        if trailer.quarantined:
+            self.notices += describe_quarantined(trailer.quarantined)
         if trailer.stale_us:
             self.warnings.append(f"rows of the last {trailer.stale_us / 1e6:.1f} s may be missing")
         for read in trailer.collections:
@@ -229,7 +237,3 @@ class Queries:
         return SessionInfo(
             *self._who, self.settings.values, self.settings.zone, self.transactions.session
         )
-
-
-def _incomplete() -> AlderError:
-    return AlderError(Reason.INTERNAL, "the result ended before it was complete; retry the query")

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Sequence
 import pyarrow as pa
 
 from alder.auth.model import Identity
+from alder.conversion.plain_rows import PlainRows, PlainSchema
 from alder.errors import AlderError
 from alder_common.rpc.caller import Recheck
 from alder_server.gateways.postgres.errors import ColumnsChanged
@@ -20,12 +21,18 @@ class Result:
 
     def __init__(
         self,
-        first: pa.Table,
+        first: pa.Table | PlainRows,
         rest: AsyncGenerator[pa.Table] | None = None,
         rechecks: Sequence[Recheck] = (),
     ) -> None:
-        self.schema = first.schema
-        self._batches = deque(first.to_batches())
+        self.plain_schema: PlainSchema | None = None
+        """Set while ``schema`` is that of a plain result."""
+        self._batches: deque[pa.RecordBatch | PlainRows]
+        if isinstance(first, PlainRows):
+            self.plain_schema = first.schema
+            self.schema, self._batches = first.schema.arrow, deque([first])
+        else:
+            self.schema, self._batches = first.schema, deque(first.to_batches())
         self._rest = rest
         self._rechecks = rechecks
         self._cast = False
@@ -46,7 +53,7 @@ class Result:
         flag is set for statements with parameters, because the parameter values can affect the
         names and types. Raises ColumnsChanged if the result can't be adapted.
         """
-        if described.equals(self.schema, check_metadata=True):
+        if described is self.schema or described.equals(self.schema, check_metadata=True):
             return
         if len(described) != len(self.schema) or (
             described.names != self.schema.names and not may_cast
@@ -58,9 +65,9 @@ class Result:
             if len(oids) > 1 and (not may_cast or oids & {Oid.JSON, Oid.JSONB}):
                 raise ColumnsChanged
             fields.append(old if len(oids) > 1 else new)
-        self.schema, self._cast = pa.schema(fields), True
+        self.schema, self._cast, self.plain_schema = pa.schema(fields), True, None
 
-    async def take(self, rows_max: int | None) -> pa.RecordBatch | None:
+    async def take(self, rows_max: int | None) -> pa.RecordBatch | PlainRows | None:
         """Returns the next non-empty batch of at most ``rows_max`` rows, or None at the end."""
         while not self._batches or not self._batches[0].num_rows:
             if self._batches:
@@ -74,6 +81,7 @@ class Result:
             self._batches.appendleft(batch.slice(rows_max))
             batch = batch.slice(0, rows_max)
         if self._cast:
+            batch = batch.to_batch() if isinstance(batch, PlainRows) else batch
             columns = list(map(_cast, batch.columns, self.schema.types, strict=True))
             return pa.record_batch(columns, schema=self.schema)
         return batch
