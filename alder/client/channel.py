@@ -154,10 +154,11 @@ class Channel:
     def query(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> QueryResponses:
         """Like :meth:`stream` for ``Query.execute``, but on a stream that stays open."""
         deadline_s, routes = deadline_of(timeout_s), self._routes
+        is_read = _only_reads("Query.execute", request)
         with proving_sources(request):
             return self._retried(
-                lambda endpoint: routes[endpoint].queries.run(request, left_s(deadline_s)),
-                lambda: _only_reads("Query.execute", request),
+                lambda endpoint: routes[endpoint].queries.run(request, left_s(deadline_s), is_read),
+                lambda: is_read,
                 deadline_s,
             )
 

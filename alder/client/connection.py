@@ -6,7 +6,6 @@ failover to another address.
 """
 
 import os
-import secrets
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -166,7 +165,7 @@ class Connection(CollectionCalls, QuarantineCalls):
     def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
         """Starts a query. Cursors call this method; programs use :meth:`execute`."""
         deadline_s = self._timeout_s if timeout_s is None else timeout_s
-        request.query_id = request.query_id or secrets.token_hex(16)
+        request.query_id = request.query_id or os.urandom(16).hex()
         request.plain_rows = True
         with client_span(request):
             if transaction := self.open_transaction.get():

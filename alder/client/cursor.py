@@ -8,6 +8,7 @@ towards the query's time limit.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from copy import copy
+from functools import lru_cache
 from importlib.util import find_spec
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -135,7 +136,8 @@ class Cursor:
         if min_positions is not None:
             request.min_positions.extend(merged_token(min_positions).to_proto())
         deadline_s = settings.timeout_s if timeout_s is None else timeout_s
-        self.connection.change(script.changes)
+        if script.changes:
+            self.connection.change(script.changes)
         self._forget()
         if script.changes and not script.rest:
             return self
@@ -370,11 +372,24 @@ def request_of(
     min_lsn: str | None = None,
 ) -> query_pb2.ExecuteRequest:
     """Builds the request for a query. Explicit arguments override ``settings``."""
+    request = query_pb2.ExecuteRequest(parameters=parameters.to_proto(params))
+    request.MergeFrom(_options(settings, consistency, plan_class, policy, min_lsn))
+    if moment := settings.as_of if as_of is None else as_of:
+        request.as_of.extend(_moment(moment).to_proto())
+    return request
+
+
+@lru_cache(maxsize=64)
+def _options(
+    settings: Settings,
+    consistency: str | None,
+    plan_class: str | None,
+    policy: str | None,
+    min_lsn: str | None,
+) -> query_pb2.ExecuteRequest:
+    """The fields that rarely change from one query to the next. Callers share the message."""
     planned = plan_class_of(plan_class) if plan_class else settings.plan_class
-    moment = settings.as_of if as_of is None else as_of
     return query_pb2.ExecuteRequest(
-        parameters=parameters.to_proto(params),
-        as_of=_moment(moment).to_proto() if moment else (),
         consistency=_CONSISTENCIES[consistency or settings.consistency],
         plan_class="" if planned == "auto" else plan_classes.CODES.get(planned, planned),
         min_lsn=lsn_of(settings.min_lsn if min_lsn is None else min_lsn),

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 from weakref import WeakSet
 
-from alder.client.endpoint import Endpoint, error_in, is_from_server, nobody_at
+from alder.client.endpoint import Endpoint, NoAnswer, error_in, is_from_server, nobody_at
 from alder.client.forks import InsideGrpc
 from alder.dbapi_errors import Error
 from alder.rpc.duplex_call import DuplexCall
@@ -54,12 +54,19 @@ class QueryStreams:
         """A stream that is dropped from here closes itself."""
         _POOLS.add(self)
 
-    def run(self, request: ExecuteRequest, timeout_s: float | None) -> "QueryResponses":
+    def run(
+        self, request: ExecuteRequest, timeout_s: float | None, is_read: bool
+    ) -> "QueryResponses":
         """Sends a query, and waits for its first response. Raises Error."""
         data = join_request(timeout_s, request)
         limit_s = math.inf if timeout_s is None else timeout_s
         while True:
             reused = self._take(limit_s)
+            # A write can't be repeated if its stream turns out to be broken. A read can.
+            if reused and not is_read:
+                with InsideGrpc():
+                    if not reused.call.is_open():
+                        continue
             responses = QueryResponses(self, reused or self._open(limit_s), request.query_id)
             if responses.begin(data):
                 return responses
@@ -74,16 +81,11 @@ class QueryStreams:
         now_s, others = time.monotonic(), []
         earliest_s, latest_s = now_s + timeout_s, now_s + timeout_s * (1 + LATE_SHARE)
         try:
-            with InsideGrpc():
-                while True:
-                    stream = self.idle.pop()
-                    if stream.expires_s <= now_s:
-                        continue
-                    if not earliest_s <= stream.deadline_s <= latest_s:
-                        others.append(stream)
-                    # A write that is sent on a broken stream could not be repeated.
-                    elif stream.call.is_open():
+            while True:
+                if (stream := self.idle.pop()).expires_s > now_s:
+                    if earliest_s <= stream.deadline_s <= latest_s:
                         return stream
+                    others.append(stream)
         except IndexError:
             return None
         finally:
@@ -134,6 +136,8 @@ class QueryResponses:
             data = self._streams.endpoint.receive(stream.call, request)
         except BaseException as error:
             self.close()
+            if isinstance(error, NoAnswer):  # The other streams have probably broken too.
+                self._streams.close_idle()
             # Add the query id to client-side errors too, to find the query in the server's log.
             if isinstance(error, Error) and not is_from_server(error.__cause__):
                 error.metadata.setdefault("query_id", self._query_id)

@@ -187,10 +187,8 @@ class ResultInfo:
         exactly the same data if you pass it as ``as_of``. The token omits a collection if the
         statement has an ``AS OF`` clause for that collection.
         """
-        return Token(
-            {read.collection: read.positions for read in self.collections if not read.as_of},
-            (self.opaque_cut,) if self.opaque_cut else (),
-        )
+        positions = {read.collection: read.positions for read in self.collections if not read.as_of}
+        return _token(positions, self.opaque_cut)
 
     @classmethod
     def from_proto(cls, trailer: query_pb2.ExecuteTrailer) -> "ResultInfo":
@@ -209,6 +207,17 @@ class ResultInfo:
             opaque_cut=trailer.opaque_cut,
             quarantined=dict(sorted(trailer.quarantined.items())),
         )
+
+
+def token_of(trailer: query_pb2.ExecuteTrailer) -> Token:
+    """The same as :attr:`ResultInfo.token`, without converting the rest of the trailer."""
+    reads = (read for read in trailer.collections if not read.as_of)
+    positions = {read.collection: PositionVector.from_proto(read.positions) for read in reads}
+    return _token(positions, trailer.opaque_cut)
+
+
+def _token(positions: Mapping[str, PositionVector], opaque_cut: str) -> Token:
+    return Token(positions, (opaque_cut,) if opaque_cut else ())
 
 
 def describe_quarantined(counts: Mapping[str, int]) -> list[str]:

@@ -9,7 +9,7 @@ import difflib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder.catalog.policy import Policy
@@ -65,8 +65,7 @@ DEFAULTS: Final = Settings()
 Change = Callable[[Settings], Settings]
 
 
-@dataclass(frozen=True, slots=True)
-class Script:
+class Script(NamedTuple):
     """An SQL text, split into its leading SET and RESET statements and the remaining SQL."""
 
     changes: tuple[Change, ...]

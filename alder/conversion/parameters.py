@@ -45,6 +45,7 @@ _EPOCH: Final = datetime.datetime(1970, 1, 1)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _INT64: Final = range(-(1 << 63), 1 << 63)
 _DIGITS_MAX: Final = 38
+_NUMPY_TYPES: Final = (np.generic, np.ndarray)
 _COLUMN_FIELDS: Final[Mapping[type, str]] = {int: "ints", float: "floats", str: "strings"}
 _FIRST_SECOND: Final = np.datetime64("0001-01-01", "s")
 _LAST_SECOND: Final = np.datetime64("9999-12-31T23:59:59", "s")
@@ -64,6 +65,8 @@ def to_proto(parameters: Parameters) -> list[query_pb2.Parameter]:
     """
     if parameters is None:
         return []
+    if type(parameters) is list or type(parameters) is tuple:  # The tests below are slow.
+        return list(map(_parameter, parameters))
     if isinstance(parameters, Mapping):
         return [_named(name, value) for name, value in parameters.items()]
     if isinstance(parameters, str | bytes) or not isinstance(parameters, Sequence):
@@ -102,7 +105,7 @@ def _named(name: str, value: Value) -> query_pb2.Parameter:
 
 
 def _parameter(value: object) -> query_pb2.Parameter:
-    if isinstance(value, np.generic | np.ndarray):
+    if isinstance(value, _NUMPY_TYPES):
         value = _from_numpy(value)
     match value:
         case str():

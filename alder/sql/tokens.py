@@ -89,6 +89,8 @@ def statements(sql: str) -> list[str]:
 
 def verb_of(sql: str) -> str:
     """The first word of a statement in upper case, not counting the keyword for its dialect."""
+    if sql.startswith("SELECT "):
+        return "SELECT"
     return next((one.word for one in tokens(sql) if one.text.upper() not in {";", "POSTGRES"}), "")
 
 

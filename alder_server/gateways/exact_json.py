@@ -16,8 +16,9 @@ def parse(text: str) -> Any:
     Raises ValueError or RecursionError.
     """
     # orjson would round integers beyond 64 bits.
-    value = json.loads(text, parse_float=_fraction)
-    json.dumps(value, ensure_ascii=False, default=str).encode()  # fails for a lone surrogate
+    value = _DECODER.decode(text)
+    if "\\u" in text or not text.isascii():
+        json.dumps(value, ensure_ascii=False, default=str).encode()  # fails for a lone surrogate
     return value
 
 
@@ -41,3 +42,6 @@ def _fraction(digits: str) -> float | Decimal:
 
 def _fits(number: Decimal) -> bool:
     return number.is_finite() and sum(map(str.isdigit, f"{number:f}")) <= _DIGITS_MAX
+
+
+_DECODER: Final = json.JSONDecoder(parse_float=_fraction)

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, cast
 import numpy as np
 import pyarrow as pa
 
-from alder.client.results import ResultInfo
+from alder.client.results import token_of
 from alder.v1 import json_pb2, query_pb2
 from alder_server.gateways import row_text
 from alder_server.gateways.pieces import Pieces
@@ -95,7 +95,7 @@ def _trailer(trailer: query_pb2.ExecuteTrailer) -> json_pb2.JsonTrailer:
     return json_pb2.JsonTrailer(
         query_id=trailer.query_id,
         rows=trailer.rows,
-        positions=str(ResultInfo.from_proto(trailer).token),
+        positions=str(token_of(trailer)),
         warnings=trailer.warnings,
         stale_us=trailer.stale_us,
         quarantined=trailer.quarantined,

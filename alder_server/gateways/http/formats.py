@@ -7,7 +7,7 @@ from typing import Final
 import orjson
 import pyarrow as pa
 
-from alder.client.results import ResultInfo
+from alder.client.results import token_of
 from alder.conversion.json_rows import csv_header
 from alder.conversion.json_type import marked, with_schema
 from alder.conversion.plain_rows import PlainRows, PlainSchema
@@ -90,20 +90,20 @@ def _plain_head(form: str, schema: PlainSchema) -> bytes:
 
 
 def _info(trailer: query_pb2.ExecuteTrailer) -> dict[str, object]:
-    info = ResultInfo.from_proto(trailer)
+    """Reads the trailer directly, because a whole ``ResultInfo`` costs more than a few rows."""
     return {
-        "query_id": info.query_id,
-        "rows": info.rows,
-        "rows_scanned": sum(read.rows_scanned for read in info.collections),
-        "elapsed_s": round(info.plan_s + info.scatter_s + info.finish_s, 6),
-        "positions": str(info.token),
+        "query_id": trailer.query_id,
+        "rows": trailer.rows,
+        "rows_scanned": sum(scan.rows_scanned for one in trailer.collections for scan in one.scans),
+        "elapsed_s": (trailer.plan_us + trailer.scatter_us + trailer.finish_us) / 1e6,
+        "positions": str(token_of(trailer)),
         "now_us": trailer.now_us or None,
-        "stale_s": info.stale_s,
-        "warnings": list(info.warnings),
-        "quarantined": info.quarantined,
+        "stale_s": trailer.stale_us * 1e-6,
+        "warnings": list(trailer.warnings),
+        "quarantined": dict(sorted(trailer.quarantined.items())),
         "shards_missing": [
             {"collection": read.collection, "shard": one.shard, "reason": one.reason}
-            for read in info.collections
+            for read in trailer.collections
             for one in read.shards_missing
         ],
     }

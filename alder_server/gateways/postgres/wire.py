@@ -5,6 +5,7 @@ import ssl
 import struct
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
+from functools import lru_cache
 from typing import Final, cast
 
 from pygwire.exceptions import PygwireError
@@ -20,6 +21,7 @@ MESSAGE_BYTES_MAX: Final = 17 << 20
 BUFFER_BYTES: Final = 64 << 10
 CLOSING_S_MAX: Final = 1.0
 _MESSAGES_PER_TURN: Final = 64
+_CACHED_BYTES_MAX: Final = 64
 
 
 class Wire(asyncio.Protocol):
@@ -209,6 +211,18 @@ class Wire(asyncio.Protocol):
                 await self._arrived.wait()
 
 
+@lru_cache(maxsize=1_024)
+def encoded(kind: Callable[..., PGMessage], *fields: object) -> bytes:
+    """Encodes a short message that is sent again and again, such as ReadyForQuery."""
+    return kind(*fields).to_wire()
+
+
+def decoded_usual[Message: PGMessage](kind: type[Message], payload: bytes) -> Message:
+    """Like :func:`decoded`, for a message that is received again and again. Don't change it."""
+    decode = _decoded_once if len(payload) <= _CACHED_BYTES_MAX else decoded
+    return cast(Message, decode(kind, payload))
+
+
 def decoded[Message: PGMessage](kind: type[Message], payload: bytes) -> Message:
     """Decodes a payload as the given message type. Raises PgError if it is malformed."""
     try:
@@ -217,3 +231,6 @@ def decoded[Message: PGMessage](kind: type[Message], payload: bytes) -> Message:
         if isinstance(error.__context__, UnicodeDecodeError):
             raise PgError(State.NOT_UTF8, "a string in the message is not valid UTF-8") from error
         raise Fatal(State.PROTOCOL_VIOLATION, f"a {kind.__name__} message is malformed") from error
+
+
+_decoded_once: Final = lru_cache(maxsize=256)(decoded)

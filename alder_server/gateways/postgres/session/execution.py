@@ -39,7 +39,7 @@ from alder_server.gateways.postgres.session.statements import (
 )
 from alder_server.gateways.postgres.values.plain import plain_data_rows, plain_description
 from alder_server.gateways.postgres.values.rows import data_rows, description
-from alder_server.gateways.postgres.wire import Wire, decoded
+from alder_server.gateways.postgres.wire import Wire, decoded, encoded
 
 COPY_BLOCK_BYTES: Final = 8 << 20
 """Incoming COPY data is converted in blocks of this size."""
@@ -106,16 +106,16 @@ class Executor:
         If ``rows_max`` is set, at most that many rows are sent.
         """
         statement = portal.prepared.statement
-        end: messages.PGMessage
         if portal.result is not None:
             self._settings.check_output(portal.result.schema, portal.formats)
             count = await self._send(portal.result, rows_max, partial(_data_rows, portal.formats))
             tag = "SHOW" if isinstance(statement, Show) else f"SELECT {count}"
-            end = messages.PortalSuspended() if count == rows_max else messages.CommandComplete(tag)
+            is_suspended = count == rows_max
+            end = encoded(messages.PortalSuspended) if is_suspended else _completion(tag)
         elif tag := await self._command(portal):
-            end = messages.CommandComplete(tag)
+            end = _completion(tag)
         else:
-            end = messages.EmptyQueryResponse()
+            end = encoded(messages.EmptyQueryResponse)
         self._complete(statement, end)
 
     async def insert(self, portal: Portal, more: ParameterSets) -> list[str]:
@@ -127,10 +127,10 @@ class Executor:
         assert isinstance(query, Query)
         self._transactions.check_usable()
         tag, *others = await self._write(query, portal, more)
-        self._complete(query, messages.CommandComplete(tag))
+        self._complete(query, _completion(tag))
         return others
 
-    def _complete(self, statement: Statement | None, end: messages.PGMessage) -> None:
+    def _complete(self, statement: Statement | None, end: bytes) -> None:
         if isinstance(statement, Query) and statement.difference and self._owes_notice:
             self._owes_notice = False
             self._wire.send(
@@ -140,7 +140,7 @@ class Executor:
                 )
             )
         self.send_notices()
-        self._wire.send(end)
+        self._wire.send_small(end)
 
     def send_notices(self) -> None:
         """Sends the warnings and notices that have been collected."""
@@ -345,6 +345,10 @@ class Executor:
                     State.PROTOCOL_VIOLATION, f"unexpected message of type {kind!r} during COPY"
                 )
         return bytes(data), False
+
+
+def _completion(tag: str) -> bytes:
+    return encoded(messages.CommandComplete, tag)
 
 
 def _data_rows(formats: Sequence[int], batch: pa.RecordBatch | PlainRows) -> bytes | memoryview:

@@ -29,7 +29,7 @@ from alder_server.gateways.postgres.session.statements import (
     parse,
 )
 from alder_server.gateways.postgres.types import Oid
-from alder_server.gateways.postgres.wire import Wire, decoded
+from alder_server.gateways.postgres.wire import Wire, decoded, decoded_usual, encoded
 
 REQUEST_BYTES_MAX: Final = 2 << 20
 """The maximum size of a message that carries a statement or parameters."""
@@ -137,10 +137,9 @@ class Session:
         if not before.grants <= now.grants:
             # Open portals may hold rows that the user is no longer allowed to read.
             await self._executor.close_portals()
-        portals = self._executor.portals.items.items()
-        await self._executor.close_portals(
-            [name for name, one in portals if one.result and not one.result.is_readable_by(now)]
-        )
+        for name, portal in list(self._executor.portals.items.items()):
+            if portal.result and not portal.result.is_readable_by(now):
+                await self._executor.close_portals([name])
 
     async def _sync(self, payload: bytes) -> None:
         await self._transactions.commit()
@@ -153,7 +152,7 @@ class Session:
             await self._executor.end_transaction()
         for name, value in self._queries.settings.unreported():
             self._wire.send(messages.ParameterStatus(name, value.replace("\0", "")))
-        self._wire.send(messages.ReadyForQuery(self._transactions.status))
+        self._wire.send_small(encoded(messages.ReadyForQuery, self._transactions.status))
         await self._wire.flush()
 
     async def _query(self, payload: bytes) -> None:
@@ -188,7 +187,7 @@ class Session:
         if not message.statement and is_insert(prepared):
             prepared.request = payload
         self._executor.statements.add(message.statement, prepared)
-        self._wire.send(messages.ParseComplete())
+        self._wire.send_small(encoded(messages.ParseComplete))
 
     async def _bind(self, payload: bytes) -> None:
         message = decoded(messages.Bind, payload)
@@ -200,15 +199,15 @@ class Session:
         await self._open(
             message.portal, Portal(prepared, values, message.result_formats, len(payload))
         )
-        self._wire.send(messages.BindComplete())
+        self._wire.send_small(encoded(messages.BindComplete))
 
     async def _open(self, name: str, portal: Portal) -> None:
-        if not name:
+        if not name and name in self._executor.portals.items:
             await self._executor.close_portals([name])
         self._executor.portals.add(name, portal)
 
     async def _describe(self, payload: bytes) -> None:
-        message = decoded(messages.Describe, payload)
+        message = decoded_usual(messages.Describe, payload)
         if message.kind == "S":
             prepared = self._executor.statements.get(message.name)
             columns = await self._infer(prepared)
@@ -256,7 +255,7 @@ class Session:
         return None
 
     async def _execute(self, payload: bytes) -> None:
-        message = decoded(messages.Execute, payload)
+        message = decoded_usual(messages.Execute, payload)
         portal = self._executor.portals.get(message.portal)
         is_settled = self._transactions.is_open or not is_change(portal.prepared.statement)
         if not is_settled and not await self._wire.is_sync_next():
