@@ -17,8 +17,9 @@ from waiting import WAIT_S_MAX, eventually
 
 from alder.client import Connection, OperationalError, ProgrammingError, connect, producers
 from alder.client.channel import LOST_RESPONSES_MAX, resolve_target
-from alder.client.endpoint import NoAnswer, ResponseStream
+from alder.client.endpoint import Endpoint, NoAnswer
 from alder.errors import AlderError, Reason
+from alder.v1.query_pb2 import ExecuteResponse
 
 
 @pytest.fixture(autouse=True)
@@ -182,15 +183,17 @@ def test_a_read_is_retried_a_few_times_at_its_only_address(server, model, breaks
     assert len(model.queries) == min(breaks + 1, LOST_RESPONSES_MAX)
 
 
-def test_a_complete_result_survives_the_loss_of_its_status(connection, monkeypatch) -> None:
-    def without_status(stream, receive=ResponseStream.__next__):
-        try:
-            return receive(stream)
-        except StopIteration:
-            raise NoAnswer(Reason.UNAVAILABLE, "the connection broke") from None
+def test_a_complete_result_survives_the_loss_of_its_stream(connection, monkeypatch) -> None:
+    def until_trailer(endpoint, call, request=None, receive=Endpoint.receive):
+        if responses and responses[-1].HasField("trailer"):
+            raise NoAnswer(Reason.UNAVAILABLE, "the connection broke")
+        responses.append(ExecuteResponse.FromString(data := receive(endpoint, call, request)))
+        return data
 
-    monkeypatch.setattr(ResponseStream, "__next__", without_status)
+    responses = []
+    monkeypatch.setattr(Endpoint, "receive", until_trailer)
     assert connection.execute("SELECT 7").fetchall() == [(7,)]
+    assert responses[-1].HasField("trailer")
 
 
 def test_a_change_that_was_sent_is_not_repeated(breaking: Connection, model: Model) -> None:
