@@ -233,4 +233,4 @@ def decoded[Message: PGMessage](kind: type[Message], payload: bytes) -> Message:
         raise Fatal(State.PROTOCOL_VIOLATION, f"a {kind.__name__} message is malformed") from error
 
 
-_decoded_once: Final = lru_cache(maxsize=256)(decoded)
+_decoded_once: Final[Callable[..., PGMessage]] = lru_cache(maxsize=256)(decoded)

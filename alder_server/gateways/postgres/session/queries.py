@@ -199,6 +199,7 @@ class Queries:
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None
     ) -> AsyncGenerator[pa.Table | PlainRows]:
         pieces, last = Pieces(), False
+        table: pa.Table | PlainRows | None
         responses = self._backend.query.execute(request, timeout_s)
         try:
             async for response in responses:
