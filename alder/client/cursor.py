@@ -379,7 +379,7 @@ def request_of(
     return request
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=8)
 def _options(
     settings: Settings,
     consistency: str | None,

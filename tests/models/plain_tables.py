@@ -75,7 +75,8 @@ def random_tables(count):
             ]
             column, split = pa.array(values, kind)[skipped:], rng.randint(0, rows)
             columns.append(pa.chunked_array([column[:split], column[split:]]))
-            fields.append(pa.field(rng.choice("aä'"), kind, metadata={SQL_TYPE_KEY: sql_type}))
+            name = rng.choice("aä'") if rng.randrange(50) else "a\0b"
+            fields.append(pa.field(name, kind, metadata={SQL_TYPE_KEY: sql_type}))
         yield pa.Table.from_arrays(columns, schema=pa.schema(fields))
 
 

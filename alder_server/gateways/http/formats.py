@@ -52,7 +52,9 @@ class TextWriter:
     async def _write_plain(self, plain: PlainRows) -> bytes:
         wanted = plain if self._rows_max is None else plain.slice(0, self._rows_max)
         if self._form == "csv" or (rows := plain_lines(wanted)) is None:
-            return await asyncio.to_thread(self._write_table, pa.table(plain.to_batch()))
+            return await asyncio.to_thread(
+                self._write_table, pa.Table.from_batches([plain.to_batch()])
+            )
         head = _plain_head(self._form, plain.schema)
         return head + self._framed(self._separator.join(rows)) if rows else head
 
