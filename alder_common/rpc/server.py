@@ -286,6 +286,9 @@ class Server:
                 if self._authenticate:  # The credentials may have been revoked.
                     await self._authenticate(method.path)
                 timeout_s, request = split_request(data)
+                # Only the stream's deadline shows that the request has waited to be read.
+                if (left_s := context.time_remaining()) is not None:
+                    timeout_s = left_s if timeout_s is None else min(timeout_s, left_s)
                 responses = call(method.request.FromString(request), timeout_s=timeout_s)
                 if last := await _write_all_but_last(context, responses):
                     return last

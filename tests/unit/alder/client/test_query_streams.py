@@ -18,6 +18,7 @@ from waiting import WAIT_S_MAX, eventually
 from alder.client import Error, connect, query_streams
 from alder.conversion.plain_rows import whole_response
 from alder.errors import AlderError, Reason
+from alder.rpc.repeated_calls import join_request
 from alder.v1 import query_pb2
 from alder_common.logs.queries import QUERY_ID
 from alder_common.rpc import server
@@ -152,6 +153,12 @@ def test_each_query_has_its_own_timeout(site, connection):
     assert caught.value.metadata["query_id"]
     assert site.ended.wait(WAIT_S_MAX)
     assert echoes(connection, "b")
+
+
+def test_a_query_gets_no_more_time_than_its_client_still_waits(site, connection, monkeypatch):
+    monkeypatch.setattr(query_streams, "join_request", lambda _, one: join_request(80_000, one))
+    assert echoes(connection, "a", timeout_s=1_000)
+    assert 500 < site.timeouts_s[0] < 1_100
 
 
 def test_a_large_result_waits_for_its_reader(site, connection):
