@@ -378,7 +378,7 @@ def test_a_server_recovers_when_its_sockets_are_cleaned_away(tmp_path):
     with running(Server(tmp_path)) as server, server.connect() as connection:
         connection.create_collection("cleaned")
         connection.append("cleaned", [{"n": 0}])
-        [route] = connection._open_channel()._routes.values()
+        [(route, _)] = connection._open_channel()._routes.values()
         sockets, log = Path(route._log.stream_socket).parent, server.process("log")
         shutil.rmtree(sockets)
         log.kill()
