@@ -35,6 +35,7 @@ from leaf.compiled.value_source import (
     PART_HIDES,
     PART_NUMBER,
     PART_ROWS,
+    ROWS,
     RUN_WORDS,
     ZONE_ROWS,
     block_of,
@@ -244,7 +245,7 @@ def _intersect(run: Pointer, check: Number, rows: Pointer, count: Number) -> Num
         bitmap = find_term(run, check, sought, text, np.int64(0))[2]
     if bitmap >= 0:
         address, size = block_of(run, check, TERM_BITS | bitmap)
-        if 0 <= size <= rows[count - 1] >> 3:
+        if 0 <= size < run[check + ROWS] + 7 >> 3:
             fail(run, check)
         bits = bytes_at(address, max(size, 0))
         for at in range(count if run[MISSED] == before else 0):
@@ -287,7 +288,7 @@ def _has_row(container: Number, cardinality: Number, has_runs: Any, low: Number)
 def _visible(run: Pointer, part: Number, rows: Pointer, count: Number) -> Number:
     """Drops the hidden rows. Their bitmap is in Roaring's portable format, and never stored."""
     is_chunk, number = part_word(run, part, PART_COLUMNS) != 0, part_word(run, part, PART_NUMBER)
-    address, size = entry(run, run[HIDDEN_ROWS], np.int64(is_chunk), number)
+    address, size = entry(run, run[HIDDEN_ROWS], np.int64(-1), number << 1 | is_chunk)
     if size < 0:
         note_miss(run, part, np.int64(0), np.int64(HIDDEN))
         return np.int64(0)

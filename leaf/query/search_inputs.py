@@ -169,8 +169,8 @@ def hidden_rows(visible: SelectedRows) -> tuple[int, bytes]:
         bitmap = visible.dead.bitmap
     else:
         bitmap = bitmap_of(visible.numbers()).flip(0, part.rows)
-    key = key_of(0, part.scope) if isinstance(part, Segment) else key_of(1, part.number)
-    return key, bitmap.serialize()
+    number = part.scope << 1 if isinstance(part, Segment) else part.number << 1 | 1
+    return key_of(-1, number), bitmap.serialize()
 
 
 def describe_stored(column: RawColumn) -> bytes:
