@@ -28,7 +28,9 @@ def echo(requests, context):
 def start():
     with ThreadPoolExecutor(1) as thread:
         server = grpc.server(thread)
-        server.add_registered_method_handlers("s", {"m": grpc.stream_stream_rpc_method_handler(echo)})
+        server.add_registered_method_handlers(
+            "s", {"m": grpc.stream_stream_rpc_method_handler(echo)}
+        )
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
