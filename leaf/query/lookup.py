@@ -104,9 +104,10 @@ class Lookup:
 
         Raises Unsupported, NeedsThread, and AlderError: CORRUPT, DEADLINE, OUT_OF_RANGE.
         """
-        if limit == 0 or not views or (self._is_by_id and len(views) > 1):
-            raise Unsupported  # Each shard has its own row ids.
-        terms, values = self._bind(texts, views)
+        if limit == 0 or not views:
+            raise Unsupported
+        terms, checks = self._bind(texts)
+        values = _values_of(checks, next(iter(views.values())))
         order, columns = self._plan.order, self.columns
         fields, keyed, threads = columns.fields, columns.keyed, tools.threads
         reader = partial(ValueReader, tools.engine, fields, keyed, cancellation, threads=threads)
@@ -121,6 +122,8 @@ class Lookup:
             streams: list[Streams] = []
             scans = []
             for number, view in views.items():
+                if scans and self._is_by_id:  # Each shard has its own row ids.
+                    search.seek(_values_of(checks, view))
                 scans.append(self._search_shard(search, number, view, cut, terms))
                 streams += [view.streams] * (len(search.parts) - len(streams))
             run, hits = search.run, search.run[HITS]
@@ -137,19 +140,17 @@ class Lookup:
         projection = self._selected.select_list if self.hands_over else ""
         return FragmentResult(table, (*scans,), projection=projection, lookup=self)
 
-    def _bind(
-        self, texts: Sequence[tuple[str, ...]], views: Mapping[int, ShardView]
-    ) -> tuple[list[Condition], list[Sequence[Scalar]]]:
-        """The searched conditions, and their values in the types of their columns."""
-        terms, values = [], []
+    def _bind(self, texts: Sequence[tuple[str, ...]]) -> tuple[list[Condition], list[_Searched]]:
+        """The searched conditions and their checks, with the given values."""
+        terms, checks = [], []
         for at, (known, term, check) in self._terms.items():
             if texts[at] != known:
                 given = [one for one in map(orjson.loads, texts[at]) if one is not None]
                 term = term.with_values((*given,))
                 check = cast(_Searched, self.columns.checks.one(term))
             terms.append(term)
-            values.append(_values_of(check, views))
-        return terms, values
+            checks.append(check)
+        return terms, checks
 
     def _search_shard(
         self,
@@ -196,10 +197,15 @@ def _searched_terms(
     return found
 
 
-def _values_of(check: _Searched, views: Mapping[int, ShardView]) -> Sequence[Scalar]:
-    if not isinstance(check, IdCheck):
-        return comparison_of(check).values
-    (view,) = views.values()
+def _values_of(checks: Sequence[_Searched], view: ShardView) -> list[Sequence[Scalar]]:
+    return [
+        _row_ids(one, view) if isinstance(one, IdCheck) else comparison_of(one).values
+        for one in checks
+    ]
+
+
+def _row_ids(check: IdCheck, view: ShardView) -> Sequence[Scalar]:
+    """No row has the id -1."""
     ids = [one for one in check.condition.values if isinstance(one, str) and is_id(one)]
     return parse_ids(ids, view.streams).tolist() or [-1]
 

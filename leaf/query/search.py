@@ -159,6 +159,7 @@ class Search:
         cancellation: Cancellation,
     ) -> None:
         """``values``: those of each check, in the type of its column."""
+        self._plan = plan
         self.cancellation: Final = cancellation
         self.run = run = plan.words[:]
         self.parts: list[Part] = []
@@ -171,10 +172,7 @@ class Search:
         run[loop.BUFFERS] = address = self._buffers.buffer_info()[0]
         run[value_source.MISSES] = address + 8 * _MISSES_AT
         run[loop.LIMIT] = _NO_LIMIT if limit is None else min(limit, _NO_LIMIT)
-        at = FIRST_CHECK
-        for check, own in zip(plan.checks, values, strict=True):
-            self._seek(at, check.column, own)
-            at += CHECK_WORDS
+        self.seek(values)
 
     def __enter__(self) -> Search:
         return self
@@ -182,6 +180,11 @@ class Search:
     def __exit__(self, *_: object) -> None:
         _FREE.append(self._buffers)
         self._cache.count_hits(self.run[value_source.HITS])
+
+    def seek(self, values: Iterable[Sequence[Scalar]]) -> None:
+        """Sets the values of all checks for the next shards."""
+        for at, (check, own) in enumerate(zip(self._plan.checks, values, strict=True)):
+            self._seek(FIRST_CHECK + at * CHECK_WORDS, check.column, own)
 
     def _seek(self, check: int, column: str, values: Sequence[Any]) -> None:
         run, text = self.run, None

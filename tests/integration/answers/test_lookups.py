@@ -52,6 +52,19 @@ def test_later_runs_send_no_fragment(server, monkeypatch, shards):
         assert len(fragments) == 11
 
 
+def test_rows_without_a_key_are_found_by_their_ids_in_any_shard(server):
+    with server.connect() as admin:
+        admin.execute("CREATE TABLE events (id bigint) WITH (shards = 3)")
+        for first in range(0, 3_000, 500):
+            append(admin, events(range(first, first + 500)))
+        ids = admin.execute("SELECT _id, id FROM events WHERE id % 97 = 0").fetchall()
+        for own, number in ids:
+            found = admin.execute("SELECT id FROM events WHERE _id = ?", [own]).fetchall()
+            assert found == [(number,)]
+        for absent in ("log/0/99999", "other/0/1", "x"):
+            assert admin.execute("SELECT id FROM events WHERE _id = ?", [absent]).fetchall() == []
+
+
 def test_later_runs_see_changes_of_rows_types_and_tables(server):
     with server.connect() as admin:
         admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")

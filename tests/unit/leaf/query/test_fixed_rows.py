@@ -13,7 +13,7 @@ from alder_common.fragments.fragment_answer import FixedRows, FragmentAnswer
 from leaf.service import Leaf
 
 SHARDS = 2
-SQL = "select n, word from c where few = 2"
+SQL = "select n, word from c where few > 1"
 
 
 async def handed_over(leaf: Leaf, plan: Plan) -> FragmentAnswer:
@@ -64,7 +64,7 @@ def test_what_is_fixed_keeps_its_name_and_its_rows(tmp_path: Path) -> None:
         assert third[segments] == second[segments]
         assert sum(fixed.rows for fixed in third) == 710
         assert not set(third) & {tail}
-        other = await handed_over(leaf, asker.plan("select big from c where few = 2"))
+        other = await handed_over(leaf, asker.plan("select big from c where few > 1"))
         assert [fixed.name for fixed in other.fixed] == [fixed.name for fixed in third]
 
     with_rows(tmp_path, [rows[:600]], body, seal_rows=250, shards=SHARDS)
@@ -90,7 +90,7 @@ def test_documents_and_births_are_not_fixed(tmp_path: Path) -> None:
         await sealed(leaf, 1)
         asker = Asker(leaf, SHARDS)
         for column in ("_doc", "_offset", "_id"):
-            sql = f"select {column} from c where few = 2"
+            sql = f"select {column} from c where few > 1"
             assert (await handed_over(leaf, asker.plan(sql))).fixed == ()
 
     with_rows(tmp_path, [documents(600)], body, seal_rows=250, shards=SHARDS)
