@@ -60,7 +60,7 @@ class FewGroups:
 
     def table(self, rows: pa.Table, count: int) -> pa.Table:
         """The groups of ``count`` rows. Raises Unsupported for NaN, infinities and overflows."""
-        values = [*map(_listed, rows.columns, self._views, strict=True)]
+        values = [*map(_listed, rows.columns, self._views, strict=True)] if self.names else []
         groups: dict[tuple[Any, ...], Any] = {} if self._keys else {(): range(count)}
         for row, key in enumerate(zip(*map(values.__getitem__, self._keys), strict=True)):
             groups.setdefault(key, []).append(row)

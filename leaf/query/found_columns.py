@@ -13,6 +13,7 @@ from typing import Final, cast
 import numpy as np
 import pyarrow as pa
 
+from alder.catalog.field_types import ROW_COLUMN
 from alder.catalog.paths import split
 from alder_common.arrays.buffers import single_array
 from alder_common.compiled.interpreter import key_of
@@ -34,7 +35,6 @@ from leaf.rows.row_ids import Streams
 from leaf.scan.document_objects import DocumentParts, is_document_part
 from leaf.scan.row_fetch import BRIEF_VALUES
 from leaf.scan.row_values import ValueReader
-from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.page_reader import Positions
 from leaf.segment.reader import Segment
@@ -66,8 +66,6 @@ class FoundColumns:
         self._schema = self._all.schema
         self.select_list: Final = self._all.select_list
         self.has_objects: Final = self._all.has_objects
-        if for_engine and not names:
-            raise Unsupported
         self._empty = self._schema.empty_table()
         self._outputs, self._kinds = zeros(0), list[pa.DataType]()
         self._paths: list[int] = []
@@ -98,7 +96,9 @@ class FoundColumns:
 
         Raises TooMany, NeedsThread, and AlderError: CORRUPT, DEADLINE, LIMIT.
         """
-        if not (search.run[FOUND] and len(self._schema)):
+        if not len(self._schema):
+            return pa.table({ROW_COLUMN: pa.repeat(True, search.run[FOUND])})
+        if not search.run[FOUND]:
             return self._empty
         try:
             arrays = self._fetch(search, reader) if self._kinds else []

@@ -110,6 +110,8 @@ ENDINGS = (
 STATEMENTS = (
     *(f"SELECT id, u, f, tags, page FROM events WHERE {{where}} {one}" for one in ENDINGS),
     "SELECT count(*) FROM events WHERE {where}",
+    "SELECT 1 FROM events WHERE {where} LIMIT {limit}",
+    "SELECT EXISTS (SELECT 1 FROM events WHERE {where})",
     "SELECT id + n, upper(u) FROM events WHERE {where} AND id % 3 > 0 ORDER BY id LIMIT {limit}",
     "SELECT k % 2, avg(n), count(DISTINCT u) FROM events WHERE {where} GROUP BY 1 ORDER BY 1",
     "SELECT id, sum(n) OVER (ORDER BY id) FROM events WHERE {where} ORDER BY id",
