@@ -11,6 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, cast
 
+import pyarrow as pa
+
 from aggregator import status
 from aggregator.acceleration import Accelerator
 from aggregator.alerts.runner import AlertRunner
@@ -195,51 +197,56 @@ class Aggregator:
         are sent as JSON text, HUGEINT as decimal128(38, 0).
         """
         limit_s = time_limit_s(self._limit(timeout_s))
-        client = CALLER.get()
         leaves_until_s = time.monotonic() + limit_s * LEAVES_SHARE
         run = Run(
             self._query_id(request), request, request.parts.sql or request.sql, leaves_until_s
         )
         run.progress.revision = self._follower.snapshot.revision
-        with (
-            observed(run),
-            self._running.listed(run.query_id, run.sql, client, run.progress) as query,
-        ):
-            if request.session:
-                async with self._sessions.using(request.session) as session:
-                    with session.running(), session.in_view():
-                        answer = await self._statements.run(run, query, limit_s, session)
-            else:
-                answer = await self._statements.run(run, query, limit_s, None)
-            run.progress.stage = Stage.SENDING
-            trailer = _trailer(run, answer)
-            if run.lent_by and answer.reads:
-                trailer.opaque_cut = self._opaque_cut(run, answer, query.user)
-            if run.inserted is not None and request.inserted_replaces_result:
-                yield query_pb2.ExecuteResponse(trailer=trailer)
+        with observed(run):
+            if answer := self._statements.run_at_once(run, limit_s):
+                yield _whole(request, answer.rows, await self._trailer(run, answer))
                 return
+            with self._running.listed(run.query_id, run.sql, CALLER.get(), run.progress) as query:
+                if request.session:
+                    async with self._sessions.using(request.session) as session:
+                        with session.running(), session.in_view():
+                            answer = await self._statements.run(run, query, limit_s, session)
+                else:
+                    answer = await self._statements.run(run, query, limit_s, None)
+                run.progress.stage = Stage.SENDING
+                trailer, rows = await self._trailer(run, answer), answer.rows
+                del answer
+                if run.inserted is not None and request.inserted_replaces_result:
+                    yield query_pb2.ExecuteResponse(trailer=trailer)
+                elif not exceeds(rows, SMALL_BYTES) or size_bytes_of(rows) <= SMALL_BYTES:
+                    whole = _whole(request, rows, trailer)
+                    del rows  # They may be a slice of a large table.
+                    yield whole
+                else:
+                    async with aclosing(self._unread.pieces(rows, query.user)) as pieces:
+                        del rows  # Frees them if they move to a file.
+                        async for piece in pieces:
+                            query.check()
+                            yield query_pb2.ExecuteResponse(arrow=piece)
+                    query.check()
+                    yield query_pb2.ExecuteResponse(trailer=trailer)
+
+    async def _trailer(self, run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
+        trailer = _trailer(run, answer)
+        if run.lent_by and answer.reads:
+            trailer.opaque_cut = self._opaque_cut(run, answer)
+        if answer.reads:
             log_missing_shards(trailer)
-            reads = () if request.as_of else answer.reads
+            reads = () if run.request.as_of else answer.reads
             if stale := await self._stalls.warnings(self._follower.snapshot, reads):
                 trailer.warnings.extend([HIDDEN_WARNING] if run.lent_by else stale)
-            if not exceeds(answer.rows, SMALL_BYTES) or size_bytes_of(answer.rows) <= SMALL_BYTES:
-                whole = whole_response(answer.rows, request.plain_rows)
-                whole.trailer.CopyFrom(trailer)
-                del answer  # The rows may be a slice of a large table.
-                yield whole
-                return
-            async with aclosing(self._unread.pieces(answer.rows, query.user)) as pieces:
-                del answer  # Frees the rows if they move to a file.
-                async for piece in pieces:
-                    query.check()
-                    yield query_pb2.ExecuteResponse(arrow=piece)
-            query.check()
-            yield query_pb2.ExecuteResponse(trailer=trailer)
+        return trailer
 
-    def _opaque_cut(self, run: Run, answer: Answer, user: str) -> str:
+    def _opaque_cut(self, run: Run, answer: Answer) -> str:
         read_us = run.prepared.bound.now_us if run.prepared else None
         now_us = run.now_us or read_us or self._wall_clock_us()
-        return encrypt_cut(answer.reads, run.definitions, now_us, self._follower.snapshot, user)
+        snapshot, user = self._follower.snapshot, IDENTITY.get().user
+        return encrypt_cut(answer.reads, run.definitions, now_us, snapshot, user)
 
     async def subscribe(
         self, request: query_pb2.SubscribeRequest, timeout_s: float | None = None
@@ -398,13 +405,21 @@ def _query_ids() -> Callable[[], str]:
     return lambda: f"{begin}{next(numbers):016x}"
 
 
+def _whole(
+    request: query_pb2.ExecuteRequest, rows: pa.Table, trailer: query_pb2.ExecuteTrailer
+) -> query_pb2.ExecuteResponse:
+    whole = whole_response(rows, request.plain_rows)
+    whole.trailer.CopyFrom(trailer)
+    return whole
+
+
 def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
     """Builds the trailer of a result.
 
     If the query read a view or saved query with its publisher's privileges, the scan statistics and
     warnings are left out, because they count rows and name fields that are hidden from the caller.
     """
-    return query_pb2.ExecuteTrailer(
+    trailer = query_pb2.ExecuteTrailer(
         query_id=run.query_id,
         collections=() if run.lent_by else answer.reads,
         plan_class=answer.plan_class,
@@ -417,9 +432,8 @@ def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
         now_us=run.prepared.bound.now_us if run.prepared and not run.lent_by else None,
         inserted=run.inserted,
         parts=answer.parts,
-        quarantined={
-            name: count
-            for name, count in run.quarantined.items()
-            if count and IDENTITY.get().may(Right.QUERY, name)
-        },
     )
+    for name, count in run.quarantined.items():
+        if count and IDENTITY.get().may(Right.QUERY, name):
+            trailer.quarantined[name] = count
+    return trailer

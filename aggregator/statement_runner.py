@@ -45,6 +45,31 @@ class StatementRunner:
     failing_views: FailingViews
     slow_log: SlowLog
 
+    def run_at_once(self, run: Run, limit_s: float) -> Answer | None:
+        """The result of a prepared query that has nothing to wait for; None for other statements.
+
+        Its work is bounded and about that of a refusal, so it needs no execution slot.
+        """
+        request, queries = run.request, self.server.queries
+        is_special = request.session or request.as_of or request.min_positions or request.now_us
+        if (
+            is_special
+            or limit_s <= 0
+            or request.HasField("parts")
+            or request.HasField("saved_query")
+        ):
+            return None
+        if (parsed := queries.brief_statement(run.sql)) is None:
+            return None
+        with self.quotas.enforced(limit_s), _owned(run, exempt=not parsed.tables):
+            answered = queries.answer_at_once(run)
+        if answered is None:
+            run.reset_for_retry()
+            return None
+        _observe(run, run.begun_s, run.begun_s)
+        self.slow_log.ended(run)
+        return Answer.of_query(answered)
+
     async def run(
         self, run: Run, query: RunningQuery, limit_s: float, session: Session | None
     ) -> Answer:
@@ -58,7 +83,7 @@ class StatementRunner:
                 run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
         plain = self.quick_inserts.recognize(request)
         command = self._checked(plain.command) if plain else self._command(request)
-        free = self._bypasses_admission(request.sql, command)
+        free = command is not None and command.always_runs
 
         def work() -> Awaitable[Answer]:
             if plain:
@@ -67,7 +92,7 @@ class StatementRunner:
             return self._run_admitted(place, run, command)
 
         with (
-            self.quotas.enforced(limit_s, exempt=free and command is not None),
+            self.quotas.enforced(limit_s, exempt=free),
             _owned(run, exempt=free),
         ):
             try:
@@ -118,10 +143,6 @@ class StatementRunner:
     def _checked(self, command: Command) -> Command:
         check_privileges(command, IDENTITY.get(), self.server.follower.snapshot)
         return command
-
-    def _bypasses_admission(self, sql: str, command: Command | None) -> bool:
-        """True if the statement is so cheap that it bypasses admission control."""
-        return self.server.queries.is_cached(sql) if command is None else command.always_runs
 
     async def _run_plain(self, insert: PlainInsert, run: Run, limit_s: float) -> Answer:
         """A plain INSERT needs an execution slot only on the general path."""

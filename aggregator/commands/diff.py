@@ -150,7 +150,7 @@ class _QueryRunner:
         self.run.finish_us += inner.finish_us
         self.reads += answered.reads()
         self.references += answered.references()
-        self.warnings = self.warnings or answered.warnings()
+        self.warnings = self.warnings or answered.prepared.at.all_warnings
         return answered.result
 
     async def answer(

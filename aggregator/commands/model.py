@@ -90,7 +90,7 @@ class Answer:
             plan.plan_class,
             answered.reads(),
             answered.references(),
-            answered.warnings(),
+            answered.prepared.at.all_warnings,
         )
 
 

@@ -115,7 +115,7 @@ async def _plan_parts(
         planned = query_pb2.PlannedParts(cut=texts.encode(cut), parts=map(texts.encode, parts))
         unread = Answered(prepared, (), rows)
         run.quarantined.update(unread.quarantined())
-        return Answer(rows, warnings=unread.warnings(), parts=planned)
+        return Answer(rows, warnings=unread.prepared.at.all_warnings, parts=planned)
 
     run.request.plan_class = PlanClass.GATHER
     return await queries.with_plan(run, allowed, plan, runs=False)

@@ -12,7 +12,7 @@ from aggregator.execution.metadata import Metadata
 from aggregator.gather import decisions
 from aggregator.gather.coverage import Coverage, LeafError
 from aggregator.gather.scatter import Scatter
-from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.prepared import PreparedStatements
 from aggregator.protection.poison_statements import DEATHS_MAX, PoisonStatements
 from alder.catalog.model import Collection
 from alder.errors import AlderError, Reason
@@ -35,7 +35,7 @@ class Attempts:
 
     metadata: Metadata
     scatter: Scatter
-    plans: PlanCache
+    prepared: PreparedStatements
     poison_statements: PoisonStatements
 
     async def run[T](
@@ -100,7 +100,7 @@ class Attempts:
             if "spellings" in error.metadata:
                 return True
             self.scatter.schemas.keep(set())
-            self.plans.forget()
+            self.prepared.clear()
             await self.metadata.newer(CATALOG_WAIT_S * number)
             return True
         if not isinstance(error, LeafError):

@@ -1,12 +1,15 @@
 """Checks the privileges that a query needs, and expands its views.
 
-This happens for every query, before any cached plan or result is used.
+Privileges are checked for every query, before any cached plan or result is used. Only the meaning
+of the names is kept, for as long as the catalog does not change.
 """
 
 from collections.abc import Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from hashlib import blake2b
+
+from msgspec import Struct
 
 from aggregator.binding import utc_views
 from aggregator.execution.metadata import Metadata
@@ -16,6 +19,7 @@ from aggregator.execution.session_catalog import (
     check_not_hidden,
     check_views_unchanged,
 )
+from aggregator.planning.prepared import PreparedStatement, ResolvedNames
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.statement import privileges, views
 from aggregator.statement.reader_values import BARE_USER
@@ -27,15 +31,15 @@ from alder.common_errors import conflict, forbidden
 from alder_common.rpc.caller import IDENTITY, note_names, note_recheck
 
 
-@dataclass(frozen=True, slots=True)
-class Authorized:
+class Authorized(Struct, frozen=True):
     """A statement that has passed the privilege check, with its views expanded.
 
     ``collections``: the collections that the statement may read; None if it may read all.
-    ``pinned``: the views that were expanded.
+    ``pinned``: the views that were expanded. ``prepared`` belongs to the statement as written.
     """
 
     statement: ParsedStatement
+    prepared: PreparedStatement
     pinned: views.Views
     collections: Set[str] | None = None
 
@@ -59,23 +63,27 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     )
     if run.version is not None and (run.version.tables or run.version.strict):
         parsed = await statements.attach_bindings(parsed, run.version)
-    if run.rights.node:
-        pinned = await _views(run, parsed, metadata)
+    prepared, stamp = statements.prepared[parsed.shape.key], metadata.stamp()
+    resolved = prepared.resolved if prepared.resolved and prepared.resolved.stamp == stamp else None
+    tables = resolved.tables if resolved else [*map(TableName.decode, parsed.tables)]
+    if not run.rights.node:
+        # This comes first, so that no error shows whether a name exists.
+        snapshot = metadata.snapshot
+        if not run.lent_by:
+            note_names([privileges.resolved(table.name, snapshot) for table in tables])
+        for table in tables:
+            privileges.require(run.rights, Right.QUERY, table.name, snapshot)
+    if resolved is None:
+        resolved = await _resolve(stamp, parsed, statements, metadata)
+        prepared.resolved = prepared.resolved if stamp is None else resolved
+    pinned, reads = resolved.pinned, resolved.reads
+    if pinned or run.views:
+        _note_views(run, pinned)
+    if stamp is None or TEMPORARY_NAMES.get():
         await _check_session(run, statements, parsed, pinned)
-        return Authorized(await _expanded(run, statements, parsed, pinned), pinned)
-    tables = [TableName.decode(name) for name in parsed.tables]
-    if not run.lent_by:
-        note_names([privileges.resolved(table.name, metadata.snapshot) for table in tables])
-    for table in tables:
-        privileges.require(run.rights, Right.QUERY, table.name, metadata.snapshot)
-    pinned = await _views(run, parsed, metadata)
-    await _check_session(run, statements, parsed, pinned)
+    if run.rights.node:
+        return Authorized(await _expanded(run, statements, parsed, pinned), prepared, pinned)
     snapshot = metadata.snapshot
-    # Check the tables in each view's SQL text, not its stored `reads`, which any client can forge.
-    reads = {
-        key: views.tables_of(view.version, (await statements.statement(view.version.sql)).tables)
-        for key, view in pinned.items()
-    }
     check = privileges.Check(IDENTITY.get(), snapshot, pinned, reads)
     check.follow(run.rights, tables)
     saved = (run.lent_by, run.version) if run.lent_by and run.version else None
@@ -98,7 +106,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
                 "as_of is from a query with other views or claims, or one of them has changed; "
                 "start again at the first page"
             )
-    return Authorized(parsed, pinned, check.collections)
+    return Authorized(parsed, prepared, pinned, check.collections)
 
 
 async def _check_session(
@@ -135,7 +143,7 @@ def _inner_views(keys: Iterable[str], reads: Mapping[str, Sequence[TableName]]) 
 async def _expanded(
     run: Run, statements: StatementCache, parsed: ParsedStatement, pinned: views.Views
 ) -> ParsedStatement:
-    parsed = await statements.expand_views(parsed, pinned)
+    parsed = await statements.expand_views(parsed, pinned) if pinned else parsed
     run.depends_on_reader = parsed.reader_uses not in ((), (BARE_USER,))
     # The reader is the caller. `run.rights` may be those of a saved query's publisher.
     return await statements.for_reader(parsed, IDENTITY.get())
@@ -160,13 +168,20 @@ def _recheck(
         raise forbidden(f"{caller.user} lost a privilege during the query; run the query again")
 
 
-async def _views(run: Run, parsed: ParsedStatement, metadata: Metadata) -> views.Views:
-    """Returns the views that a statement reads.
-
-    Views whose names are not bound to fields yet are also added to ``run.unbound``.
-    """
+async def _resolve(
+    stamp: int | None, parsed: ParsedStatement, statements: StatementCache, metadata: Metadata
+) -> ResolvedNames:
     pinned = await metadata.views(parsed.tables)
+    # Check the tables in each view's SQL text, not its stored `reads`, which any client can forge.
+    reads = {
+        key: views.tables_of(view.version, (await statements.statement(view.version.sql)).tables)
+        for key, view in pinned.items()
+    }
+    return ResolvedNames(stamp, [*map(TableName.decode, parsed.tables)], pinned, reads)
+
+
+def _note_views(run: Run, pinned: views.Views) -> None:
+    """Views whose names are not bound to fields yet are also added to ``run.unbound``."""
     run.views = [(one.name, one.version) for one in pinned.values()]
     unbound = [(name, version) for name, version in run.views if not version.is_bound]
     run.unbound = [*run.unbound, *unbound]
-    return pinned

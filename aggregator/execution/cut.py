@@ -13,6 +13,7 @@ from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial, reduce
+from operator import attrgetter
 from typing import Final
 
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
@@ -44,6 +45,7 @@ from alder.v1 import query_pb2
 from alder_common.interfaces.tiers import LogClient
 from alder_common.lru import LruCache
 from alder_common.records.erasures import log_positions
+from alder_common.tasks.at_once import will_wait
 from alder_common.telemetry.metrics import Cache, count_lookup
 
 CATCH_UP_S_MAX: Final = 5.0
@@ -52,6 +54,7 @@ LAG_S_MAX: Final = 1.0
 _CUTS_MAX: Final = 64
 _COMMIT_POLL_S: Final = 0.05
 _STRICT: Final = Policy()
+_HAS_COMMITS: Final = attrgetter("has_commits")
 
 
 @dataclass(eq=False, repr=False)
@@ -85,24 +88,25 @@ class CutSelector:
         :func:`aggregator.execution.as_of.as_of_cut`. If the query ``needs_rows``, and not only a
         plan, raises NotLoaded during the first snapshot of a table.
         """
-        begin = time.monotonic()
         names, stamps = tuple(collections), self._stamps(run, collections)
         known = self._newest.get(names) if stamps else None
         found, inserts = known[2] if known and known[0] == stamps else None, self.inserts.stamp()
         if not (known and found and known[1] == inserts):
             inserted = {name: self.inserts.position(one) for name, one in collections.items()}
             found = None if found and _unindexed(found.positions, inserted) else found
+        if found is None:
+            will_wait()
         count_lookup(Cache.CUTS, found is not None)
         if found is None:
-            waits = CommitWaits()
+            waits, begin = CommitWaits(), time.monotonic()
             while found is None:
                 found = await self._try_select(run, collections, inserted, needs_rows, waits)
             is_lasting = found.is_final and not found.unindexed
             if is_lasting and stamps and len(found.followed_tables()) == len(names):
                 self._newest.put(names, (stamps, inserts, found))
-        if any(collection.has_commits for collection in collections.values()):
+            run.scatter_us += since_us(begin)
+        if run.request.consistency and any(map(_HAS_COMMITS, collections.values())):
             read_at_one_cut(run)
-        run.scatter_us += since_us(begin)
         return self.begin(run, found)
 
     def begin(self, run: Run, at: Cut) -> Cut:
@@ -146,7 +150,7 @@ class CutSelector:
         if is_asked or coverage.policy != _STRICT or coverage.failed or coverage.suspects:
             return None
         stamps: list[object] = [*map(self.scatter.stamp, collections.values())]
-        if any(collection.has_commits for collection in collections.values()):
+        if any(map(_HAS_COMMITS, collections.values())):
             stamps.append(self.whole_cuts.stamp())
         return None if None in stamps else [*stamps, *collections.values()]
 

@@ -8,6 +8,7 @@ from aggregator.statement import tables_read, views
 from alder.catalog.model import Collection, Snapshot
 from alder.errors import AlderError
 from alder_common.cluster.membership import CatalogFollower
+from alder_common.tasks.at_once import will_wait
 
 
 class Metadata:
@@ -18,12 +19,21 @@ class Metadata:
         self._follower = follower
         self._scatter = scatter
         self._wait_s = wait_s
-        self._revision = 0
+        self._revision = self._stamp = 0
+        self._stamped: Snapshot | None = None
 
     @property
     def snapshot(self) -> Snapshot:
         """The newest catalog snapshot that this aggregator has."""
         return self._follower.snapshot
+
+    def stamp(self) -> int | None:
+        """A number that changes with the catalog; None if a session has changes of its own."""
+        if CATALOG_VIEW.get() is not None:
+            return None
+        if (snapshot := self._follower.snapshot) is not self._stamped:
+            self._stamped, self._stamp = snapshot, self._stamp + 1
+        return self._stamp
 
     async def collections(self, names: Sequence[str]) -> dict[str, Collection]:
         """Maps table names from a statement to collections.
@@ -69,5 +79,6 @@ class Metadata:
 
     async def newer(self, timeout_s: float) -> None:
         """Waits up to the timeout for a newer catalog revision."""
+        will_wait()
         known = self._follower.snapshot.revision
         await self._follower.wait_until(lambda snapshot: snapshot.revision > known, timeout_s)

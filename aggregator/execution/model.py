@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from operator import attrgetter
 from typing import Final
 
@@ -18,6 +19,7 @@ from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
 from aggregator.gather.routing import Route
 from aggregator.planning.join_strategy import JoinLimits
 from aggregator.planning.plan_templates import BoundPlan
+from aggregator.planning.shape_plans import Tables
 from aggregator.protection.admission import AdmissionSettings
 from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
@@ -167,12 +169,13 @@ class Run:
         quickly.
         """
         self.plan_us = self.scatter_us = self.finish_us = 0
+        self.prepared = None
         self.progress.stage = Stage.WAITING
         self.progress.rows_gathered = self.progress.size_bytes_gathered = 0
         self.progress.begin_attempt()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Cut:
     """The shards that a query reads, and up to which positions.
 
@@ -235,12 +238,28 @@ class Cut:
         """The positions of the tables that can change, by collection name."""
         return {self.collections[one].name: self.positions[one] for one in self.followed_tables()}
 
-    def rows_stored(self) -> dict[str, int]:
-        """An upper bound on each collection's row count, by its table name in the statement."""
-        return {
-            name: self.states[one.collection_id].rows_stored
-            for name, one in self.collections.items()
-        }
+    @cached_property
+    def tables(self) -> Tables:
+        """What the planner needs. Like the next properties, it serves all queries at this cut."""
+        return Tables(self.collections, self.states)
+
+    @cached_property
+    def all_warnings(self) -> Sequence[str]:
+        """The warnings about the state of the collections."""
+        found = [*copy_warnings(self.collections.values())]
+        found += dict.fromkeys(filter(None, map(lost_rows_warning, self.collections.values())))
+        return *found, *map(unindexed_warning, self.unindexed), *self.warnings
+
+    @cached_property
+    def reported(self) -> Sequence[tuple[Sequence[str], query_pb2.CollectionRead]]:
+        """The trailer's ``collections`` without scans, each with its table names.
+
+        A collection that is read with different AS OF clauses has one entry for each of them.
+        """
+        alike: dict[tuple[int, AsOf | None], list[str]] = {}
+        for name, one in self.collections.items():
+            alike.setdefault((one.collection_id, TableName.decode(name).as_of), []).append(name)
+        return [(names, _collection_read(self, names[0])) for names in alike.values()]
 
 
 class Prepared:
@@ -266,20 +285,14 @@ class Answered:
     """The result of a query, and the leaf responses that it was built from.
 
     ``answers`` are in the order of the plan's reads. ``notes``: lines for EXPLAIN ANALYZE about the
-    join strategies that were used.
+    join strategies that were used. ``is_brief``: a next run is likely to need no thread.
     """
 
     prepared: Prepared
     answers: Sequence[Gathered]
     result: pa.Table
     notes: tuple[str, ...] = ()
-
-    def warnings(self) -> Sequence[str]:
-        """The warnings about the state of the query's collections."""
-        at = self.prepared.at
-        found = [*copy_warnings(at.collections.values())]
-        found += dict.fromkeys(filter(None, map(lost_rows_warning, at.collections.values())))
-        return [*found, *map(unindexed_warning, at.unindexed), *at.warnings]
+    is_brief: bool = False
 
     def quarantined(self) -> dict[str, int]:
         """The number of records in quarantine, by the name of each collection of the query.
@@ -298,24 +311,20 @@ class Answered:
         return {name: sum(counts.values()) for name, counts in by_shard.items()}
 
     def reads(self) -> list[query_pb2.CollectionRead]:
-        """Builds the trailer's ``collections``: an entry for each collection that was read.
-
-        A collection that was read with different AS OF clauses has one entry for each of them.
-        """
-        prepared = self.prepared
-        pairs = list(zip(prepared.outline.reads, self.answers, strict=True))
-        alike: dict[tuple[int, AsOf | None], list[str]] = {}
-        for name, one in prepared.at.collections.items():
-            key = one.collection_id, TableName.decode(name).as_of
-            alike.setdefault(key, []).append(name)
-        return [
-            _collection_read(
-                prepared,
-                names[0],
-                [answer for read, answer in pairs if read.collection in names],
-            )
-            for names in alike.values()
-        ]
+        """Builds the trailer's ``collections``: an entry for each collection that was read."""
+        at, found = self.prepared.at, []
+        for names, known in at.reported:
+            found.append(entry := query_pb2.CollectionRead())
+            entry.CopyFrom(known)
+            scans: list[leaf_pb2.ShardScan] = []
+            for read, answer in zip(self.prepared.outline.reads, self.answers, strict=True):
+                scans += answer.scans if read.collection in names else ()
+            entry.scans.extend(scans)
+            entry.shards_answered.extend(answered := sorted({*map(_SHARD, scans)}))
+            # Unless a shard is missing, the others that have not answered could not match.
+            if scans and not known.shards_missing:
+                entry.shards_asked[:] = answered
+        return found
 
     def references(self) -> list[query_pb2.ReferenceRead]:
         """Builds the trailer's ``references``: statistics for each table that the plan reads."""
@@ -348,23 +357,15 @@ def left_s(run: Run, margin_s: float) -> float:
     return max(left, 0.001)
 
 
-def _collection_read(
-    prepared: Prepared, name: str, answers: list[Gathered]
-) -> query_pb2.CollectionRead:
-    collection = prepared.at.collections[name]
-    as_of = TableName.decode(name).as_of
-    scans = [scan for answer in answers for scan in answer.scans]
-    missing = prepared.at.missing.get(collection.collection_id, {})
-    # Unless a shard is missing, the others that have not answered could not match.
-    asked = scans if scans and not missing else collection.shards
-    lag_us = prepared.at.lags_us.get(collection.collection_id)
+def _collection_read(at: Cut, name: str) -> query_pb2.CollectionRead:
+    collection, as_of = at.collections[name], TableName.decode(name).as_of
+    missing = at.missing.get(collection.collection_id, {})
+    lag_us = at.lags_us.get(collection.collection_id)
     return query_pb2.CollectionRead(
         collection=collection.name,
         as_of="" if as_of is None else str(as_of),
-        positions=prepared.at.positions[name].to_proto(),
-        shards_asked=sorted({*missing, *map(_SHARD, asked)}),
-        shards_answered=sorted({*map(_SHARD, scans)}),
-        scans=scans,
+        positions=at.positions[name].to_proto(),
+        shards_asked=sorted({*missing, *map(_SHARD, collection.shards)}),
         shards_missing=[
             query_pb2.MissingShard(shard=one.shard, leaf=one.leaf, reason=one.why)
             for _, one in sorted(missing.items())

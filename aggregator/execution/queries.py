@@ -1,17 +1,20 @@
 """Runs one query from its SQL text to its result.
 
-The steps are: parse and check the statement; request positions and schema from the leaves; select
-the cut; plan for that schema; run the fragments at the cut; combine their results. Leaves send the
-schema in the same response as the positions, so the planner knows every field of the rows in the
-cut, and a new field never causes a retry. Most queries of a cluster save the first request, and
-skip shards (:mod:`aggregator.execution.early_plans`).
+The steps are: check the privileges; request positions and schema from the leaves, and select the
+cut; bind the values to the plan for that schema; run the fragments at the cut; combine their
+results. The first run of a statement's shape also parses and plans it, for all later runs
+(:mod:`aggregator.planning.prepared`). If these have nothing to wait for, they are plain calls.
+
+Leaves send the schema in the same response as the positions, so the planner knows every field of
+the rows in the cut, and a new field never causes a retry. Most queries of a cluster save the first
+request, and skip shards (:mod:`aggregator.execution.early_plans`).
 """
 
 import asyncio
 import itertools
 import time
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -48,9 +51,9 @@ from aggregator.gather.coverage import Coverage, LeafError
 from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.gather.served import unavailable
-from aggregator.planning.plan_cache import PlanCache
 from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.shape_plans import ShapePlans
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
@@ -65,6 +68,7 @@ from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.common_errors import BEFORE_HISTORY_KEY
+from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
 from alder.errors import AlderError, Reason
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import catalog_pb2, query_pb2
@@ -74,6 +78,7 @@ from alder_common.fragments.assumed_state import is_outdated, outdated
 from alder_common.interfaces.tiers import LogClient, NodeDirectory
 from alder_common.lru import LruCache
 from alder_common.syntax.nodes import Query
+from alder_common.tasks.at_once import at_once
 from alder_common.tasks.lanes import Workers
 from alder_common.telemetry.metrics import Cache, count_lookup
 
@@ -104,7 +109,7 @@ class Queries:
         self.poison_statements = PoisonStatements(settings.killers_refused_s)
         self._planning = PlanningThreads()
         self._statements = StatementCache(self._planning)
-        self._plans = PlanCache(self._planning, wall_clock_us)
+        self._plans = ShapePlans(self._statements, wall_clock_us)
         self._finishing = Workers(settings.query_threads, "alder-finish")
         self._engine = Engine(settings.engine, spill)
         self._metadata = Metadata(follower, self.scatter, settings.catalog_wait_s)
@@ -130,7 +135,9 @@ class Queries:
         )
         self._early_plans = EarlyPlans(self.scatter, self._cut_selector)
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
-        self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
+        self._attempts = Attempts(
+            self._metadata, self.scatter, self._statements.prepared, self.poison_statements
+        )
         self._subqueries = Subqueries(
             self._statements, self._plans, self.run_plan, self.scatter, self.left_s
         )
@@ -158,8 +165,40 @@ class Queries:
             run, await self.authorize(run), nothing_more, False, skips_shards, needs_rows=False
         )
 
+    def brief_statement(self, sql: str) -> ParsedStatement | None:
+        """The statement, if :meth:`answer_at_once` is likely to succeed for it."""
+        parsed = self._statements.known(sql)
+        return parsed if parsed and self._statements.prepared[parsed.shape.key].is_brief else None
+
+    def answer_at_once(self, run: Run) -> Answered | None:
+        """Runs a prepared query whose result is small; None if it needs :meth:`answer`."""
+        with suppress(AlderError):  # Only `answer` retries, and hides the values in an error.
+            run.answered = at_once(self._run_prepared(run))
+        return run.answered
+
+    async def _run_prepared(self, run: Run) -> Answered | None:
+        """Checks the privileges, takes the cut, binds the values, and executes."""
+        allowed = await self.authorize(run)
+        statement, request = allowed.statement, run.request
+        if run.unbound or statement.open_pivot:
+            return None
+        run.coverage, run.shape_id = _coverage_of(request), statement.shape.id
+        collections = await self._metadata.collections(statement.tables)
+        allowed.check(collections.values())
+        at = await self._cut_selector.select(run, collections)
+        begin = time.monotonic()
+        plan = await self._plans.plan(
+            statement, request, at.tables, {}, at.shares_memory, False, run.now_us, frozenset()
+        )
+        run.plan_us += since_us(begin)
+        if not isinstance(plan, BoundPlan):
+            return None
+        run.prepared = Prepared(plan, at)
+        answered = await self.run_plan(run, run.prepared)
+        return None if exceeds(answered.result, SMALL_BYTES) else answered
+
     async def answer(self, run: Run) -> Answered:
-        """Runs a query."""
+        """Runs a query, and prepares all that its statement still lacks."""
         try:
             allowed = await self.authorize(run)
             step = partial(self.run_plan, run)
@@ -168,6 +207,7 @@ class Queries:
             if run.lent_by and error.reason in VALUE_ERRORS:
                 await self.columns(run)  # If the error needs no rows, raise it in full.
             raise
+        allowed.prepared.is_brief = run.answered.is_brief
         return run.answered
 
     async def statement(self, sql: str) -> ParsedStatement:
@@ -284,11 +324,7 @@ class Queries:
 
     def knows(self, sql: str) -> bool:
         """True if this text was parsed as a SELECT before, which means that it is not a command."""
-        return self._statements.knows(sql)
-
-    def is_cached(self, sql: str) -> bool:
-        """True if the statement consists only of literals and its result is cached."""
-        return self._plan_runner.is_cached(sql)
+        return self._statements.known(sql) is not None
 
     async def collection(self, name: str) -> Collection:
         """Looks up a collection by name. Raises AlderError(UNKNOWN_COLLECTION)."""
@@ -409,8 +445,7 @@ class Queries:
         and reads the cut only after it has run the plan. ``needs_rows``: rows are read at the cut,
         now or later, so the query must wait for the first snapshots of its tables.
         """
-        has_policy = run.request.HasField("policy")
-        run.coverage = Coverage(Policy.from_proto(run.request.policy)) if has_policy else Coverage()
+        run.coverage = _coverage_of(run.request)
         statement, attempts = allowed.statement, itertools.count()
         select = partial(self._cut_selector.select, run, needs_rows=needs_rows)
         early = self._early_plans
@@ -475,6 +510,10 @@ class Queries:
         finally:
             if is_trial:
                 self.poison_statements.tried(run.sql, succeeded)
+
+
+def _coverage_of(request: query_pb2.ExecuteRequest) -> Coverage:
+    return Coverage(Policy.from_proto(request.policy)) if request.HasField("policy") else Coverage()
 
 
 def _check_saved_query(run: Run, version: Version, plan: Plan) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Container, Sequence
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
+from typing import Final
 
 import pyarrow as pa
 
@@ -32,7 +33,6 @@ from aggregator.gather.scatter import Scatter
 from aggregator.gather.some_groups import narrowed
 from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
-from aggregator.planning.plan_cache import PLANS_MAX
 from aggregator.planning.plan_templates import LookupTemplate
 from aggregator.protection.gather_pool import Budget, GatherPool
 from aggregator.protection.query_quotas import memory_quota_bytes
@@ -55,8 +55,11 @@ from alder_common.fragments.switches import copy_switches
 from alder_common.logs.queries import TRACEPARENT
 from alder_common.lru import LruCache
 from alder_common.rpc.caller import IDENTITY
+from alder_common.tasks.at_once import will_wait
 from alder_common.tasks.lanes import Workers
 from alder_common.telemetry.metrics import Cache
+
+_CONSTANTS_MAX: Final = 256
 
 
 class PlanRunner:
@@ -78,13 +81,8 @@ class PlanRunner:
         self._estimates = Estimates()
         self._preaggregator = Preaggregator()
         self._constants: LruCache[tuple[str, str], pa.Table] = LruCache(
-            PLANS_MAX, Cache.CONSTANT_RESULTS
+            _CONSTANTS_MAX, Cache.CONSTANT_RESULTS
         )
-        self._instant: LruCache[str, None] = LruCache(PLANS_MAX)
-
-    def is_cached(self, sql: str) -> bool:
-        """True if the statement has only literals and its result is cached."""
-        return sql in self._instant
 
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
@@ -92,6 +90,11 @@ class PlanRunner:
         is_here = at.shares_memory and not TRACEPARENT.get() and _is_plain(run, at)
         if lookup and is_here and (answered := await self._look_up(run, prepared, lookup)):
             return answered
+        if prepared.outline.constant:
+            kept = self._constants.get((prepared.plan.sql, run.zone))
+            if kept is not None:
+                return Answered(prepared, (), kept, is_brief=True)
+        will_wait()
         try:
             return await self._attempt(run, prepared, unfinished=True)
         except StreamError:
@@ -123,11 +126,12 @@ class PlanRunner:
         if direct and not is_handed_over:
             end, types = direct
             result = finish_result(end, types, answer.rows, is_sorted_by_leaf(end, read, answer))
+        is_brief = result is not None
         if result is None:
             run.progress.stage = Stage.FINISHING
             result = await self._finished(run, prepared, (answer,))
         run.finish_us += since_us(begin) - waited_us
-        return Answered(prepared, (answer,), result)
+        return Answered(prepared, (answer,), result, is_brief=is_brief)
 
     async def _attempt(self, run: Run, prepared: Prepared, unfinished: bool) -> Answered:
         """Runs a plan. ``unfinished``: leaves may hand over rows instead of running fragments."""
@@ -161,7 +165,7 @@ class PlanRunner:
         try:
             if any(map(attrgetter("any_groups"), plan.reads)):
                 plan = await self._with_some_groups(run, prepared, budget)
-            stored, forced = prepared.at.rows_stored(), run.request.join_strategy
+            stored, forced = prepared.at.tables.rows_stored(), run.request.join_strategy
             gather_usual = partial(
                 gathered_in_stages,
                 plan,
@@ -196,10 +200,10 @@ class PlanRunner:
             prepared = Prepared(staged.plan, prepared.at, prepared.tables)
         result = await self._finished(run, prepared, staged.answers)
         run.finish_us += since_us(begin)
-        return Answered(prepared, staged.answers, result, staged.notes)
+        return Answered(prepared, staged.answers, result, staged.notes, plan.constant)
 
     async def _with_some_groups(self, run: Run, prepared: Prepared, budget: Budget) -> Plan:
-        stored = prepared.at.rows_stored()
+        stored = prepared.at.tables.rows_stored()
         if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
             return prepared.plan  # A group may be deleted between the two requests.
 
@@ -227,10 +231,6 @@ class PlanRunner:
     ) -> pa.Table:
         """Runs the last step of a plan. Caches small results of constant statements."""
         plan = prepared.plan
-        if plan.constant:
-            kept = self._constants.get((plan.sql, run.zone))
-            if kept is not None:
-                return kept
         direct = not run.request.no_direct_lookup
         result: pa.Table = (
             finished_directly(plan, answers, prepared.at.shares_memory) if direct else None
@@ -246,8 +246,6 @@ class PlanRunner:
             result = await asyncio.to_thread(moved_to_file, result, self._engine.directory)
         if plan.constant and size_bytes_of(result) <= SMALL_BYTES:
             self._constants.put((plan.sql, run.zone), result)
-            if not run.request.parameters:
-                self._instant.put(run.sql, None)
         return result
 
     async def _count_in_file(self, read: Read, values: pa.Table) -> int:
@@ -321,7 +319,7 @@ class PlanRunner:
 
 def operators(run: Run, prepared: Prepared, scatter: Scatter) -> dict[str, list[Step]]:
     """For each table of a plan, the operators of a leaf that has an even share of its rows."""
-    found, rows = {}, prepared.at.rows_stored()
+    found, rows = {}, prepared.at.tables.rows_stored()
     for read in prepared.plan.reads:
         collection = prepared.at.collections[read.collection]
         hands_over = _may_hand_over(prepared.plan) and scatter.shares_memory(collection)

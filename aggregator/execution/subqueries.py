@@ -14,8 +14,8 @@ from aggregator.execution.model import Answered, Cut, Prepared, Run, since_us
 from aggregator.functions.text_statistics import MissingStatistics, Statistic, Statistics
 from aggregator.gather.leaf_calls import gather
 from aggregator.gather.scatter import Scatter
-from aggregator.planning.plan_cache import Missing, PlanCache
 from aggregator.planning.plan_templates import BoundPlan
+from aggregator.planning.shape_plans import Missing, ShapePlans
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.statement import parameters
 from aggregator.statement.assumptions import StringPath
@@ -39,7 +39,7 @@ class Subqueries:
     def __init__(
         self,
         statements: StatementCache,
-        plans: PlanCache,
+        plans: ShapePlans,
         run: RunPlan,
         scatter: Scatter,
         left_s: Callable[[Run], float],
@@ -143,8 +143,7 @@ class Subqueries:
         plan = await self._plans.plan(
             statement,
             run.request,
-            at.collections,
-            at.states,
+            at.tables,
             texts,
             at.shares_memory,
             run.incremental,

@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input
 from aggregator.execution.finish import combine
-from aggregator.planning.plan_cache import Missing, PlanCache
+from aggregator.planning.shape_plans import Missing, ShapePlans, Tables
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
 from alder.catalog.model import Collection, Shard
@@ -29,7 +29,7 @@ _GATHERED: Final = f"SELECT key, rank() OVER (ORDER BY number) FROM {_NAME} WHER
 
 
 async def warm_up(
-    statements: StatementCache, plans: PlanCache, engine: Engine, finishing: Workers
+    statements: StatementCache, plans: ShapePlans, engine: Engine, finishing: Workers
 ) -> tuple[Plan, Plan]:
     """Plans two sample queries and runs the second one over empty tables. Returns both plans."""
     aggregate = await _plan(statements, plans, _AGGREGATE)
@@ -46,16 +46,11 @@ async def warm_up(
     return aggregate, plan
 
 
-async def _plan(statements: StatementCache, plans: PlanCache, sql: str) -> Plan:
+async def _plan(statements: StatementCache, plans: ShapePlans, sql: str) -> Plan:
     collection = Collection(_NAME, 0, shards=(Shard(0, 0, SLOTS, ""),))
     statement = await statements.statement(sql)
-    plan = await plans.plan(
-        statement,
-        query_pb2.ExecuteRequest(sql=sql),
-        {_NAME: collection},
-        {0: State({}, _SCHEMA)},
-        {},
-    )
+    tables = Tables({_NAME: collection}, {0: State({}, _SCHEMA)})
+    plan = await plans.plan(statement, query_pb2.ExecuteRequest(sql=sql), tables, {})
     if isinstance(plan, Missing):
         raise AssertionError("a statement without score() must not need text statistics")
     return plan.plan

@@ -1,4 +1,4 @@
-"""Parses and checks statements, and expands their views.
+"""Leads from the text of a statement to its shape: parses and checks it, and expands its views.
 
 A text is parsed once for all values of its shape. Views and the calls that read the user's name and
 claims are replaced once for each shape too, so all values and all users share these results.
@@ -8,12 +8,13 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import chain, count, islice
-from typing import Final
+from typing import Final, cast
 
 from msgspec import Struct, structs
 
 from aggregator.functions.allowed import SEARCH
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.prepared import PreparedStatements
 from aggregator.planning.shapes import Argument, Shape, build_shape
 from aggregator.planning.similar_statements import SimilarStatements
 from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
@@ -84,18 +85,16 @@ class StatementCache:
     """Parses statements, with caching. Use it on one event loop only."""
 
     def __init__(self, threads: PlanningThreads) -> None:
-        self._threads = threads
+        self.threads: Final = threads
+        self.prepared: Final = PreparedStatements()
         self._statements: LruCache[str, ParsedStatement] = LruCache(
             _STATEMENTS_MAX, Cache.STATEMENTS
         )
         self._similar: SimilarStatements[ParsedStatement] = SimilarStatements(_STATEMENTS_MAX)
-        self._rewritten: LruCache[Hashable, ParsedStatement] = LruCache(
-            2 * _STATEMENTS_MAX, Cache.EXPANDED_STATEMENTS
-        )
 
-    def knows(self, sql: str) -> bool:
-        """True if a statement with this text is cached, or can be made from a similar one."""
-        return sql in self._statements or self._from_similar(sql) is not None
+    def known(self, sql: str) -> ParsedStatement | None:
+        """The statement if its text is cached, or can be made from a similar one."""
+        return self._statements.peek(sql) or self._from_similar(sql)
 
     async def statement(self, sql: str) -> ParsedStatement:
         """Parses and checks a statement.
@@ -104,7 +103,7 @@ class StatementCache:
         """
         if known := self._statements.get(sql) or self._from_similar(sql):
             return known
-        statement, parsed = await self._threads.run(lambda: self._parse(sql))
+        statement, parsed = await self.threads.run(lambda: self._parse(sql))
         self._statements.put(sql, parsed, parsed.weight)
         if parsed.open_pivot is None:
             self._similar.add(sql, statement, parsed.values, parsed)
@@ -117,8 +116,8 @@ class StatementCache:
         """
         if not pinned:
             return parsed
-        key = parsed.shape.key, frozenset(pinned.items())
-        if (expanded := self._rewritten.get(key)) is None:
+        key = frozenset(pinned.items())
+        if (expanded := self._rewritten(parsed, key)) is None:
             texts = [view.version.sql for view in pinned.values()]
             selects = {sql: await self.statement(sql) for sql in texts}
 
@@ -126,7 +125,7 @@ class StatementCache:
                 trees = {sql: select.statement.node for sql, select in selects.items()}
                 return views.expand_views(statement, pinned, trees)
 
-            expanded = await self._build(key, partial(_rewrite_shape, parsed, expand))
+            expanded = await self._build(parsed, key, partial(_rewrite_shape, parsed, expand))
         accelerated = any(view.accelerate for view in pinned.values())
         barriers = frozenset([view.name for view in pinned.values() if view.barrier])
         return await self._apply(expanded, parsed, parsed.values, accelerated, barriers)
@@ -156,9 +155,9 @@ class StatementCache:
                 node = exact_claims.compare_exactly(node, ambiguous, times)
             return replace(statement, node=node)
 
-        key = parsed.shape.key, sizes, ambiguous, times
-        filled = self._rewritten.get(key) or await self._build(
-            key, partial(_rewrite_shape, parsed, fill)
+        key = sizes, ambiguous, times
+        filled = self._rewritten(parsed, key) or await self._build(
+            parsed, key, partial(_rewrite_shape, parsed, fill)
         )
         arguments = [*parsed.values, *chain(*filter(None, strings))]
         return await self._apply(
@@ -172,28 +171,34 @@ class StatementCache:
         later.
         """
         key = parsed.key, version
-        return self._rewritten.get(key) or await self._build(
-            key, lambda: _of_tree(published.attach_bindings(parsed.statement.node, version))
+        return self._rewritten(parsed, key) or await self._build(
+            parsed, key, lambda: _of_tree(published.attach_bindings(parsed.statement.node, version))
         )
 
     async def of_tree(self, node: Query) -> ParsedStatement:
         """Builds a ParsedStatement from a syntax tree derived from an already checked statement."""
-        return await self._threads.run(lambda: _of_tree(node))
+        return await self.threads.run(lambda: _of_tree(node))
 
     async def values_query(self, pivot: OpenPivot, parsed: ParsedStatement) -> ParsedStatement:
         """Returns the query that fetches the values for a PIVOT without an IN list."""
-        return await self._threads.run(lambda: _of_tree(pivot.values_query, parsed))
+        return await self.threads.run(lambda: _of_tree(pivot.values_query, parsed))
 
     async def with_values(
         self, pivot: OpenPivot, parsed: ParsedStatement, values: Sequence[str | None]
     ) -> ParsedStatement:
         """Fills in the values of a PIVOT without an IN list. Raises AlderError(LIMIT)."""
         fill = partial(open_pivots.with_values, parsed.statement.node, pivot, values)
-        return await self._threads.run(lambda: _of_tree(fill(), parsed))
+        return await self.threads.run(lambda: _of_tree(fill(), parsed))
 
-    async def _build(self, key: Hashable, build: Callable[[], ParsedStatement]) -> ParsedStatement:
-        made = await self._threads.run(build)
-        self._rewritten.put(key, made, made.weight)
+    def _rewritten(self, source: ParsedStatement, key: Hashable) -> ParsedStatement | None:
+        found = self.prepared[source.shape.key].get(key, Cache.EXPANDED_STATEMENTS)
+        return cast("ParsedStatement | None", found)
+
+    async def _build(
+        self, source: ParsedStatement, key: Hashable, build: Callable[[], ParsedStatement]
+    ) -> ParsedStatement:
+        made = await self.threads.run(build)
+        self.prepared[source.shape.key].put(key, made, made.weight)
         return made
 
     async def _apply(
@@ -221,7 +226,7 @@ class StatementCache:
         if made.open_pivot is None:
             return made
         # The query for the values of the PIVOT is a part of the tree, and needs the real values.
-        return await self._threads.run(lambda: _derive(_parsed_statement(made.statement), made))
+        return await self.threads.run(lambda: _derive(_parsed_statement(made.statement), made))
 
     def _parse(self, sql: str) -> tuple[Statement, ParsedStatement]:
         """Parses one SELECT and checks the functions that it calls."""
@@ -232,7 +237,7 @@ class StatementCache:
         else:
             node = in_postgres_dialect(statement.node)
         nodes = tree.walk(node)
-        self._threads.functions.check(nodes)
+        self.threads.functions.check(nodes)
         return statement, _parsed_statement(replace(statement, node=node), nodes)
 
     def _from_similar(self, sql: str) -> ParsedStatement | None:

@@ -17,6 +17,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from alder.common_errors import over_limit
+from alder_common.tasks.at_once import will_wait
 from alder_common.tasks.watchdog import OUT_OF_MEMORY, WATCHDOG, ShortOfMemory
 
 PATIENCE_S: Final = 0.25
@@ -118,6 +119,7 @@ class Workers:
         ``work`` must use only one thread, and must release that thread if it is cancelled. If it
         fails because other work may have used up the memory, it runs once more.
         """
+        will_wait()
         with suppress(ShortOfMemory):
             return await self._run_in_turn(work)
         await WATCHDOG.wait_for_memory()

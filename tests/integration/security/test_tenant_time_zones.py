@@ -13,7 +13,7 @@ from waiting import eventually
 
 from aggregator.binding.utc_views import ZONED_FUNCTIONS
 from aggregator.functions.engine_functions import engine_functions
-from aggregator.planning import plan_cache
+from aggregator.planning import shape_plans
 from aggregator.statement.security import CLOCK
 from alder.client import Error
 
@@ -120,7 +120,7 @@ def test_a_view_admits_the_same_rows_in_every_zone(admin, tenant, column):
 def test_a_view_that_reads_the_clock_is_planned_once_in_a_zone(admin, tenant, monkeypatch):
     admin.execute(f"CREATE VIEW v_week AS SELECT n, ts {OWN} AND ts >= today() - INTERVAL 7 DAY")
     sql = "SELECT count(*) FROM v_week WHERE ts < now() + INTERVAL 100 HOUR"
-    binds = calls_of(monkeypatch, plan_cache, "bind")
+    binds = calls_of(monkeypatch, shape_plans, "bind")
     assert in_zone(tenant, "Europe/Berlin", sql) == [(len(HOURS),)]
     assert binds
     binds.clear()

@@ -4,9 +4,9 @@ import asyncio
 
 from aggregator_model import NOW_US, LeafModel, ShardModel
 
-from aggregator.planning.plan_cache import PlanCache
 from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.shape_plans import ShapePlans, Tables
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import State
 from aggregator.statement.assumptions import KnownSpellings
@@ -22,7 +22,7 @@ class Planning:
         self._runner = asyncio.Runner()
         self.threads = PlanningThreads()
         self.statements = StatementCache(self.threads)
-        self.plans = PlanCache(self.threads, wall_clock_us)
+        self.plans = ShapePlans(self.statements, wall_clock_us)
         shards = tuple(
             Shard(number, begin, end, f"leaf-{number}")
             for number, (begin, end) in enumerate(split_evenly(2))
@@ -46,7 +46,7 @@ class Planning:
         read = {name: self._collections[name] for name in parsed.tables}
         fetched = set()
         while True:
-            plan = await self.plans.plan(parsed, request, read, self._states, {})
+            plan = await self.plans.plan(parsed, request, Tables(read, self._states), {})
             if isinstance(plan, BoundPlan):
                 return plan.plan
             if plan.spellings <= fetched:

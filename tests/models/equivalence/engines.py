@@ -9,8 +9,8 @@ import pyarrow as pa
 from aggregator_model import NOW_US, LeafModel, ShardModel, flattened
 
 from aggregator.engine.engine import Engine, EngineSettings, Input, Pending, run, translated
-from aggregator.planning.plan_cache import Missing, PlanCache
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.shape_plans import Missing, ShapePlans, Tables
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import State
 from aggregator.statement import views
@@ -118,7 +118,7 @@ class Alder:
         self._runner = asyncio.Runner()
         self._planning = PlanningThreads()
         self._statements = StatementCache(self._planning)
-        self._plans = PlanCache(self._planning, lambda: NOW_US)
+        self._plans = ShapePlans(self._statements, lambda: NOW_US)
         self._engine = Engine(EngineSettings(threads=1))
         self._views = {name: views.Pinned(name, Version(1, sql)) for name, sql in VIEWS.items()}
 
@@ -155,7 +155,7 @@ class Alder:
     async def _planned(self, parsed, store):
         collections = {name: store.collections[name] for name in parsed.tables}
         request = query_pb2.ExecuteRequest()
-        plan = await self._plans.plan(parsed, request, collections, store.states, {})
+        plan = await self._plans.plan(parsed, request, Tables(collections, store.states), {})
         if isinstance(plan, Missing):
             raise plan.error or AssertionError(f"the planner needs {plan}")
         return plan.plan

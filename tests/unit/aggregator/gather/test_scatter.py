@@ -232,16 +232,16 @@ def test_leaves_send_only_the_needed_rows(cluster: Cluster) -> None:
 
 
 def test_a_plan_is_made_once_per_text_and_schema(cluster: Cluster) -> None:
-    plans = cluster.aggregator._queries._plans._plans
+    plans = cluster.aggregator._queries._statements.prepared
     for _ in range(3):
         cluster.ask("select count(*) from ev")
-    assert len(plans) == 1
+    assert plans.count_entries() == 1
     cluster.ask("select count(*), now() from ev")
-    assert len(plans) == 1
+    assert plans.count_entries() == 1
     leaf = cluster.leaves["ev-leaf-0"]
     leaf.shards[0].rows.append((99, {"new": 1}))
     cluster.ask("select count(*) from ev")
-    assert len(plans) == 2
+    assert plans.count_entries() == 2
 
 
 def test_concurrent_queries_do_not_interfere(cluster: Cluster) -> None:

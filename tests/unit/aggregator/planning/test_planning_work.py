@@ -7,7 +7,7 @@ import pytest
 from asked_shard import calls_of
 from planner_model import Planning
 
-from aggregator.planning import plan_cache
+from aggregator.planning import shape_plans
 from alder_common.sql import text_search
 
 CALLS_MAX = 1_500
@@ -57,7 +57,7 @@ def test_a_match_is_planned_in_few_calls(planning, monkeypatch, sql):
 def test_new_values_are_not_bound(planning, monkeypatch, condition, written):
     sql = f"SELECT n FROM c WHERE {condition}"
     planning.plan(sql.format(1))
-    binds = calls_of(monkeypatch, plan_cache, "bind")
+    binds = calls_of(monkeypatch, shape_plans, "bind")
     for number in range(2, 5):
         read = planning.plan(sql.format(number)).reads[-1]
         assert written.format(number) in read.fragment.sql
@@ -69,8 +69,8 @@ def test_a_statement_is_bound_again_only_if_its_strings_have_times(
     planning, monkeypatch, column, count
 ):
     sql = f"SELECT n FROM c ORDER BY {column} LIMIT 3"
-    binds = calls_of(monkeypatch, plan_cache, "bind")
+    binds = calls_of(monkeypatch, shape_plans, "bind")
     first = planning.plan(sql)
     assert len(binds) == count
-    planning.plans.forget()
+    planning.statements.prepared.clear()
     assert planning.plan(sql) == first

@@ -8,7 +8,7 @@ from asked_shard import calls_of
 from planner_model import Planning
 
 from aggregator.commands import saved_queries
-from aggregator.planning import plan_cache
+from aggregator.planning import shape_plans
 from aggregator.statement import dialect
 from aggregator.statement.evaluator import Evaluator
 from alder.errors import AlderError
@@ -85,7 +85,7 @@ def count_work(planning, clock, statements, moments=MOMENTS, zone=""):
     with pytest.MonkeyPatch.context() as patch:
         work = [
             calls_of(patch, dialect, "parse_dialect"),
-            calls_of(patch, plan_cache, "bind"),
+            calls_of(patch, shape_plans, "bind"),
             calls_of(patch, Evaluator, "_value"),
         ]
         for sql, moment in zip(statements, moments, strict=False):
@@ -96,8 +96,8 @@ def count_work(planning, clock, statements, moments=MOMENTS, zone=""):
                     calls.clear()
         counted = sum(map(len, work))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(plan_cache, "_describe_values", lambda *_: {})
-        patch.setattr(plan_cache, "NOW_US_MAX", 0)
+        patch.setattr(shape_plans, "_describe_values", lambda *_: {})
+        patch.setattr(shape_plans, "NOW_US_MAX", 0)
         for sql, moment, plan in zip(statements, moments, found, strict=False):
             clock.set(moment)
             assert plan == outcome(planning, sql, zone), (sql, moment)
@@ -224,7 +224,7 @@ def test_any_groups_are_planned_for_their_number(planning, clock):
     ],
 )
 def test_a_number_that_equals_the_mark_of_a_limit_stays(planning, clock, sql):
-    limit, offset = (int(one.text) for one in plan_cache.plan_templates.ROW_COUNT_MARKS.values())
+    limit, offset = (int(one.text) for one in shape_plans.plan_templates.ROW_COUNT_MARKS.values())
     for mark in limit, offset, limit + offset:
         head = sql.format(mark=mark, mark_less_one=mark - 1)
         count_work(planning, clock, [f"{head} LIMIT {count} OFFSET 3" for count in (5, 6)])

@@ -5,8 +5,8 @@ import asyncio
 from aggregator.engine.engine import Engine as Finisher
 from aggregator.engine.engine import EngineSettings
 from aggregator.execution.warmup import warm_up as warm_up_planner
-from aggregator.planning.plan_cache import PlanCache
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.shape_plans import ShapePlans
 from aggregator.planning.statement_cache import StatementCache
 from alder.v1 import leaf_pb2
 from alder_common.syntax import parsing
@@ -43,10 +43,11 @@ def test_a_leaf_opens_the_parser_before_the_first_query_over_a_rollup(monkeypatc
 def test_an_aggregator_warms_up_planning_and_the_final_step() -> None:
     async def run() -> set[str]:
         planning = PlanningThreads()
-        plans, engine = PlanCache(planning, lambda: 0), Finisher(EngineSettings())
+        statements = StatementCache(planning)
+        plans, engine = ShapePlans(statements, lambda: 0), Finisher(EngineSettings())
         finishing = Workers(1, "finish")
         with finishing.threads:
-            planned = await warm_up_planner(StatementCache(planning), plans, engine, finishing)
+            planned = await warm_up_planner(statements, plans, engine, finishing)
         await planning.close()
         engine.close()
         return {plan.plan_class for plan in planned}

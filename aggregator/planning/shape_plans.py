@@ -1,6 +1,6 @@
-"""Plans parsed statements, and caches the plans.
+"""Leads from the shape of a statement to its plan, and binds the values of one query to that.
 
-A plan is cached by the shape of its statement (:mod:`aggregator.planning.shapes`) and by
+A plan is kept in the prepared statement (:mod:`aggregator.planning.prepared`), under a key with
 everything else that it depends on: the schemas, the spellings of strings, the rough sizes of
 collections and their distribution over leaves, and the requested plan class.
 """
@@ -8,7 +8,7 @@ collections and their distribution over leaves, and the requested plan class.
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 from msgspec import Struct, structs
 
@@ -20,10 +20,9 @@ from aggregator.planning.constant_folding import Folding
 from aggregator.planning.incremental import is_filter
 from aggregator.planning.inline_subqueries import inline_subqueries
 from aggregator.planning.plan_templates import BoundPlan, PlanTemplate
-from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.row_checks import place_checks
 from aggregator.planning.shapes import Role
-from aggregator.planning.statement_cache import ParsedStatement
+from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.reads import usual_rows
 from aggregator.reads.distribution import Distribution, slots_of
 from aggregator.reads.plan import Plan, State
@@ -53,8 +52,6 @@ from alder_common.syntax.nodes import ColumnRef, Expression, Function, Node, Par
 from alder_common.syntax.parsing import SQL_BYTES_MAX
 from alder_common.telemetry.metrics import Cache
 
-PLANS_MAX: Final = 256
-"""The number of entries in each cache of plans."""
 VALUES_BYTES_MAX: Final = 100_000
 """A plan is not cached if its parameter values are larger than this.
 
@@ -62,6 +59,7 @@ A plan holds several copies of the values.
 """
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
+_DISTRIBUTIONS: Final[LruCache[Hashable, tuple[Collection, Distribution]]] = LruCache(_NAMES_MAX)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,51 +75,71 @@ class Missing:
     error: AlderError | None = None
 
 
-class _PlanRequest(Struct, frozen=True):
-    """The inputs for building one plan.
+class Tables:
+    """The collections of a statement by table name, and their states by collection id.
 
-    ``given``: the value of each parameter, by name. ``user``: what a bare ``current_user`` means.
-    ``shares_clock``: placeholders may stand for the times that follow from ``now_us``.
+    ``versions`` and ``layouts`` are all that a plan depends on in them.
     """
 
-    parsed: ParsedStatement
-    plan_class: str
-    collections: Mapping[str, Collection]
-    states: Mapping[int, State]
-    texts: Statistics
-    distributions: Mapping[str, Distribution]
-    given: Mapping[str, Expression]
-    zone: str
-    joins_on_leaves: bool
-    incremental: bool
-    now_us: int
-    shares_clock: bool
-    user: reader_values.Value
-    sorted_numbers: frozenset[str] | None
-    always_preaggregates: bool
+    def __init__(self, collections: Mapping[str, Collection], states: Mapping[int, State]) -> None:
+        self.collections: Final = collections
+        self.states: Final = {name: states[one.collection_id] for name, one in collections.items()}
+        self.distributions: Final = {n: _distribution_of(n, one) for n, one in collections.items()}
+        self.layouts: Final = _layouts([*self.distributions.values()])
+        self.versions: Final = tuple(
+            (name, one.collection_id, *_versions(self.states[name]))
+            for name, one in collections.items()
+        )
 
     def rows_stored(self) -> dict[str, int]:
-        """The size of each collection, by table name."""
-        return {
-            name: self.states[one.collection_id].rows_stored
-            for name, one in self.collections.items()
-        }
-
-    def find_large_tables(self) -> preaggregation.Candidates | None:
-        """The tables that may be aggregated before a join or a quantile."""
-        is_forced = self.always_preaggregates
-        large = preaggregation.choose_large(self.rows_stored(), is_forced)
-        if self.incremental or not large or any(map(_reads_changes, large)):
-            return None
-        return preaggregation.Candidates(large, is_forced, bool(self.parsed.barriers))
+        """An upper bound on each collection's row count, by table name."""
+        return {name: one.rows_stored for name, one in self.states.items()}
 
     def known_spellings(self) -> dict[str, KnownSpellings]:
         """The remembered spellings, by table name."""
-        return {
-            name: known
-            for name, one in self.collections.items()
-            if (known := self.states[one.collection_id].spellings) is not None
-        }
+        return {n: one.spellings for n, one in self.states.items() if one.spellings is not None}
+
+
+class _Options(Struct, frozen=True):
+    """What a plan depends on in a request, besides the statement and its values.
+
+    ``shares_clock``: placeholders may stand for the times that follow from now(). ``user``: what a
+    bare ``current_user`` means.
+    """
+
+    plan_class: str
+    zone: str
+    joins_on_leaves: bool
+    always_preaggregates: bool
+    incremental: bool
+    shares_clock: bool
+    user: reader_values.Value
+    sorted_numbers: frozenset[str] | None
+
+
+class _PlanRequest(Struct, frozen=True):
+    """The inputs for building one plan. ``given``: the value of each parameter, by name."""
+
+    parsed: ParsedStatement
+    tables: Tables
+    options: _Options
+    texts: Statistics
+    given: Mapping[str, Expression]
+    now_us: int
+
+    def find_large_tables(self) -> preaggregation.Candidates | None:
+        """The tables that may be aggregated before a join or a quantile."""
+        is_forced = self.options.always_preaggregates
+        large = preaggregation.choose_large(self.tables.rows_stored(), is_forced)
+        if self.options.incremental or not large or any(map(_reads_changes, large)):
+            return None
+        return preaggregation.Candidates(large, is_forced, bool(self.parsed.barriers))
+
+    def distributions(self) -> Mapping[str, Distribution]:
+        """How the rows of each table are divided among the leaves."""
+        if self.options.incremental:
+            return dict.fromkeys(self.tables.collections, Distribution(incremental=True))
+        return self.tables.distributions
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,23 +154,15 @@ _Outcome = PlanTemplate | _Guess | Missing | frozenset[int]
 """A plan for any values of its placeholders, what must be fetched, or the misfit placeholders."""
 
 
-class PlanCache:
-    """Plans statements, with caching. Use it on one event loop only."""
+class ShapePlans:
+    """Plans statements once for all their values. Use it on one event loop only."""
 
-    def __init__(self, threads: PlanningThreads, wall_clock_us: Callable[[], int]) -> None:
-        self._threads = threads
+    def __init__(self, statements: StatementCache, wall_clock_us: Callable[[], int]) -> None:
+        self._threads, self._prepared = statements.threads, statements.prepared
         self._wall_clock_us = wall_clock_us
-        self._plans: LruCache[Hashable, _Outcome] = LruCache(PLANS_MAX, Cache.PLANS)
         self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(
             _NAMES_MAX, Cache.COLUMN_NAMES
         )
-        self._distributions: LruCache[Hashable, tuple[Collection, Distribution]] = LruCache(
-            _NAMES_MAX
-        )
-
-    def forget(self) -> None:
-        """Drops all cached plans."""
-        self._plans.clear()
 
     def literal_tree(self, parsed: ParsedStatement, request: query_pb2.ExecuteRequest) -> Query:
         """Returns the statement's tree with parameters and the current time replaced by literals.
@@ -173,8 +183,7 @@ class PlanCache:
         self,
         parsed: ParsedStatement,
         request: query_pb2.ExecuteRequest,
-        collections: Mapping[str, Collection],
-        states: Mapping[int, State],
+        tables: Tables,
         texts: Statistics,
         shares_memory: bool = False,
         incremental: bool = False,
@@ -184,84 +193,53 @@ class PlanCache:
         """Plans a statement for the collections' current schemas. Raises AlderError.
 
         If the plan needs text statistics that are not in ``texts``, or spellings that are not in
-        ``states``, returns what is missing instead of a plan. ``shares_memory``: all leaves are in
+        ``tables``, returns what is missing instead of a plan. ``shares_memory``: all leaves are in
         this process. The last three: see :class:`aggregator.execution.model.Run`.
         """
-        zone = checked_zone(request.time_zone)
-        is_large = sum(map(query_pb2.Parameter.ByteSize, request.parameters)) > VALUES_BYTES_MAX
-        convert = partial(parameters.literals, parsed.parameters, request.parameters, bool(zone))
-        given = await self._threads.run(convert) if is_large else convert()
-        versions = [
-            (name, one.collection_id, *_versions(states[one.collection_id]))
-            for name, one in collections.items()
-        ]
-        # Text statistics make the score of each row depend on all others.
-        incremental = incremental and not texts and not any(map(_as_of, collections))
-        if incremental:
-            distributions = dict.fromkeys(collections, Distribution(incremental=True))
-            layouts = None
-        else:
-            distributions = {
-                name: self._distribution_of(name, one) for name, one in collections.items()
-            }
-            layouts = _layouts([*distributions.values()])
+        zone, given = request.time_zone and checked_zone(request.time_zone), request.parameters
+        is_large = sum(map(query_pb2.Parameter.ByteSize, given)) > VALUES_BYTES_MAX
+        convert = partial(parameters.literals, parsed.parameters, given, bool(zone))
+        named = await self._threads.run(convert) if is_large else convert()
         now_us = self._wall_clock_us() if now_us is None else now_us
-        spec = _PlanRequest(
-            parsed,
+        options = _Options(
             request.plan_class,
-            collections,
-            states,
-            texts,
-            distributions,
-            given,
             zone,
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
-            incremental,
-            now_us,
-            0 <= now_us < NOW_US_MAX,
-            dict(parsed.reader).get(reader_values.BARE_USER),
-            sorted_numbers,
             request.join_strategy == join_strategy.PREAGGREGATE,
+            # Text statistics make the score of each row depend on all others.
+            incremental and not texts and not any(map(_as_of, tables.collections)),
+            0 <= now_us < NOW_US_MAX,
+            dict(parsed.reader).get(reader_values.BARE_USER) if parsed.reader else None,
+            sorted_numbers,
         )
-        values = [
-            given[value.name] if isinstance(value, Parameter) else value for value in parsed.values
-        ]
+        values = [named[one.name] if type(one) is Parameter else one for one in parsed.values]
         fillings = {} if is_large else _describe_values(values, parsed.shape.roles, zone)
         rest = (
-            parsed.shape.key,
-            tuple([given[name] for name in parsed.other_parameters]),
-            request.plan_class,
-            zone,
-            spec.joins_on_leaves,
-            spec.always_preaggregates,
-            incremental,
+            options,
+            tables.versions,
+            None if options.incremental else tables.layouts,
             parsed.accelerated,
-            spec.shares_clock,
-            spec.user,
-            sorted_numbers,
-            tuple(versions),
             frozenset(texts.items()),
-            layouts,
+            *map(named.__getitem__, parsed.other_parameters),
         )
         while True:
-            kinds = [
-                fillings[at].kind if at in fillings else value for at, value in enumerate(values)
-            ]
-            key = None if is_large else (rest, tuple(kinds))
-            outcome = self._plans.get(key)
+            key = rest, *[fillings[n].kind if n in fillings else v for n, v in enumerate(values)]
+            outcome = cast(
+                "_Outcome | None", self._prepared[parsed.shape.key].get(key, Cache.PLANS)
+            )
             if outcome is None:
-                built, lasts = await self._threads.run(partial(self._build, spec, fillings))
-                if lasts and key:
-                    self._plans.put(key, built, parsed.weight)
-                outcome = built
+                spec = _PlanRequest(parsed, tables, options, texts, named, now_us)
+                outcome, lasts = await self._threads.run(partial(self._build, spec, fillings))
+                if lasts and not is_large:
+                    self._prepared[parsed.shape.key].put(key, outcome, parsed.weight)
             if isinstance(outcome, _Guess):
-                known = spec.known_spellings()
+                known = tables.known_spellings()
                 found = [known[name].paths.get(path) for name, path in outcome.paths]
                 if None in found:
                     return Missing(spellings=outcome.paths)
                 if not any(found):
                     return outcome.template.bind(fillings, now_us)
-                self._plans.remove(key)
+                self._prepared[parsed.shape.key].remove(key)
             elif isinstance(outcome, frozenset):
                 fillings = {at: filling for at, filling in fillings.items() if at not in outcome}
             else:
@@ -269,10 +247,12 @@ class PlanCache:
 
     def _build(self, spec: _PlanRequest, fillings: Fillings) -> tuple[_Outcome, bool]:
         """Plans with a placeholder for each filling. Also returns whether that may be cached."""
-        assumptions = Assumptions(spec.known_spellings(), sorted_numbers=spec.sorted_numbers)
+        assumptions = Assumptions(
+            spec.tables.known_spellings(), sorted_numbers=spec.options.sorted_numbers
+        )
         roles = {at: spec.parsed.shape.roles[at] for at in fillings}
         try:
-            with self._threads.evaluator.in_zone(spec.zone):
+            with self._threads.evaluator.in_zone(spec.options.zone):
                 bound = self._bind(spec, fillings, assumptions)
                 statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
                 nodes, missing = tree.walk(bound.node), frozenset(assumptions.missing)
@@ -280,7 +260,7 @@ class PlanCache:
                 if misfits and statistics:  # These may be about the marks of search words.
                     return misfits, not missing
                 reads_clock, times = security.reads_clock(nodes), dict[int, ClockTime]()
-                if reads_clock and spec.shares_clock:
+                if reads_clock and spec.options.shares_clock:
                     bound, times = self._take_clock_times(bound, len(spec.parsed.values))
                     nodes, reads_clock = tree.walk(bound.node), not times
                 if statistics or assumptions.needs_missing or (missing and reads_clock):
@@ -295,8 +275,11 @@ class PlanCache:
             needed = error.numbers if isinstance(error, ValuesNeeded) else None
             if fillings:  # The error may be about a placeholder, and must quote the real values.
                 return needed or frozenset(fillings), not assumptions.missing
-            if spec.shares_clock and (needed is not None or masking.SECRET in error.message):
-                return self._build(structs.replace(spec, shares_clock=False), fillings)
+            if spec.options.shares_clock and (
+                needed is not None or masking.SECRET in error.message
+            ):
+                options = structs.replace(spec.options, shares_clock=False)
+                return self._build(structs.replace(spec, options=options), fillings)
             if paths := frozenset({*assumptions.used, *assumptions.missing}):
                 return Missing(spellings=paths, error=error), False
             raise
@@ -310,14 +293,14 @@ class PlanCache:
         return replace(bound, node=node), times
 
     def _bind(self, spec: _PlanRequest, fillings: Fillings, assumptions: Assumptions) -> Bound:
-        parsed, as_written = spec.parsed, spec.plan_class == PlanClass.GATHER
+        parsed, as_written = spec.parsed, spec.options.plan_class == PlanClass.GATHER
         values = [
             plan_templates.build_mark(at, role, fillings[at].kind) if at in fillings else value
             for at, (role, value) in enumerate(zip(parsed.shape.roles, parsed.values, strict=True))
         ]
         names = {
-            name: self._names_of(one, spec.states[one.collection_id].schema, _reads_changes(name))
-            for name, one in spec.collections.items()
+            name: self._names_of(one, spec.tables.states[name].schema, _reads_changes(name))
+            for name, one in spec.tables.collections.items()
         }
         bound = bind(
             parameters.fill_parameters(parsed.shape.fill(values), spec.given),
@@ -327,12 +310,14 @@ class PlanCache:
             spec.texts,
             assumptions,
             not as_written,
-            spec.user,
+            spec.options.user,
         )
         if not as_written:
             bound = inline_subqueries(bound, below_groups=not parsed.accelerated)
             large = {
-                name for name, rows in spec.rows_stored().items() if rows >= usual_rows.ROWS_MIN
+                name
+                for name, rows in spec.tables.rows_stored().items()
+                if rows >= usual_rows.ROWS_MIN
             }
             bound.bindings.rare_types = usual_rows.find_rare_types(
                 bound.bindings, large, self._threads.evaluator
@@ -346,7 +331,7 @@ class PlanCache:
         node, bindings, now_us = bound.node, bound.bindings, None
         if reads_clock:
             now_us = spec.now_us
-            node = security.with_fixed_clock(node, now_us, bool(spec.zone))
+            node = security.with_fixed_clock(node, now_us, bool(spec.options.zone))
         folding = Folding(bindings.field_of, self._threads.evaluator)
         if reads_clock or any(map(folding.may_fold, nodes)):
             node = folding.fold_constants(node)
@@ -354,9 +339,9 @@ class PlanCache:
             node = limit_sizes(node)
         plan = self._threads.planner.plan(
             replace(bound, node=node),
-            spec.plan_class,
-            spec.distributions,
-            spec.joins_on_leaves,
+            spec.options.plan_class,
+            spec.distributions(),
+            spec.options.joins_on_leaves,
             spec.parsed.accelerated,
             spec.find_large_tables(),
         )
@@ -366,16 +351,9 @@ class PlanCache:
             instants=bound.instants,
             members=tuple(bindings.assumptions.resolved),
             ambiguities=tuple(bindings.ambiguities.found.items()),
-            is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(node),
+            is_filter=spec.options.incremental and len(plan.reads) == 1 and is_filter(node),
             now_us=now_us,
         )
-
-    def _distribution_of(self, name: str, collection: Collection) -> Distribution:
-        """Cached by the collection's ``id()``, so that a query for one key visits no shard."""
-        if (found := self._distributions.get((name, id(collection)))) is None:
-            found = collection, _distribution(name, collection)
-            self._distributions.put((name, id(collection)), found)
-        return found[1]
 
     def _names_of(self, collection: Collection, schema: Schema, changes: bool) -> Names:
         """Returns the column names of a schema, cached by the schema's ``id()``.
@@ -433,6 +411,14 @@ def _describe_values(
         fillings |= {at: filling for at, filling in row_counts.items() if filling}
     # A statement can repeat a parameter, and values are filled in on the event loop.
     return fillings if sum([len(one.sql) for one in fillings.values()]) <= SQL_BYTES_MAX else {}
+
+
+def _distribution_of(name: str, collection: Collection) -> Distribution:
+    """Cached by the collection's ``id()``, so that a query for one key visits no shard."""
+    if (found := _DISTRIBUTIONS.get((name, id(collection)))) is None:
+        found = collection, _distribution(name, collection)
+        _DISTRIBUTIONS.put((name, id(collection)), found)
+    return found[1]
 
 
 def _distribution(name: str, collection: Collection) -> Distribution:

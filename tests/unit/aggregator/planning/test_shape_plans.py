@@ -9,10 +9,10 @@ import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from aggregator.planning import plan_cache
-from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning import shape_plans
 from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.shape_plans import ShapePlans, Tables
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
 from alder.catalog.model import Collection, Shard
@@ -56,7 +56,7 @@ class Asking:
         self._runner = asyncio.Runner()
         self._planning = PlanningThreads()
         self.statements = StatementCache(self._planning)
-        self.plans = PlanCache(self._planning, lambda: 0)
+        self.plans = ShapePlans(self.statements, lambda: 0)
 
     def close(self) -> None:
         self._runner.run(self._planning.close())
@@ -68,7 +68,7 @@ class Asking:
             try:
                 known = await self.statements.statement(sql)
                 plan = await self.plans.plan(
-                    known, request, {"c": COLLECTION}, {1: State({}, SCHEMA)}, {}
+                    known, request, Tables({"c": COLLECTION}, {1: State({}, SCHEMA)}), {}
                 )
                 return plan.plan if isinstance(plan, BoundPlan) else repr(plan)
             except AlderError as error:
@@ -93,8 +93,8 @@ def asking() -> Iterator[Asking]:
 @contextmanager
 def without_templates() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(plan_cache, "_describe_values", lambda *_: {})
-        patch.setattr(plan_cache, "NOW_US_MAX", 0)
+        patch.setattr(shape_plans, "_describe_values", lambda *_: {})
+        patch.setattr(shape_plans, "NOW_US_MAX", 0)
         yield
 
 
@@ -137,18 +137,18 @@ def test_a_filled_plan_equals_one_made_for_its_decimals_and_times(asking, column
 
 
 def test_one_plan_serves_all_values_of_a_kind(asking: Asking) -> None:
-    asking.plans.forget()
+    asking.statements.prepared.clear()
     for value in range(20):
         plan = asking.outcome("SELECT n FROM c WHERE s = ? AND n = ?", [f"v{value}", value])
         assert isinstance(plan, Plan)
         terms = [list(term.values_json) for term in plan.reads[0].fragment.terms]
         assert terms == [[f'"v{value}"'], [str(value)]]
         asking.outcome(f"SELECT n FROM c WHERE s = 'w{value}' AND n = -{value}", [])
-    assert len(asking.plans._plans) == 1
+    assert asking.statements.prepared.count_entries() == 1
 
 
 def test_a_value_that_may_change_the_plan_is_planned_with_it(asking: Asking) -> None:
-    asking.plans.forget()
+    asking.statements.prepared.clear()
     for value in ("2024-01-01", "2024-02-01"):
         plan = asking.outcome("SELECT n FROM c WHERE t > ?", [value])
         assert isinstance(plan, Plan)
@@ -189,11 +189,11 @@ def test_plans_for_long_lists_are_not_cached(asking: Asking) -> None:
         listed = query_pb2.ParameterList(elements=[_parameter(one) for one in elements])
         return asking.outcome("SELECT n FROM c WHERE s = ? AND n = ANY(?)", ["x", listed])
 
-    asking.plans.forget()
+    asking.statements.prepared.clear()
     for _ in range(2):
         plan = plan_for(range(20_000))
         assert isinstance(plan, Plan)
         assert len(plan.reads[0].fragment.terms[1].values_json) == 20_000
-    assert len(asking.plans._plans) == 0
+    assert asking.statements.prepared.count_entries() == 0
     plan_for(range(3))
-    assert len(asking.plans._plans) == 1
+    assert asking.statements.prepared.count_entries() == 1
