@@ -7,7 +7,7 @@ DuckDB's errors are shortened to one sentence that uses the user's column names.
 
 import re
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from copy import copy
 from dataclasses import dataclass, field, replace
@@ -22,6 +22,7 @@ import pyarrow as pa
 
 from aggregator.engine.conversions import converted, result_type
 from aggregator.engine.copies import Copies
+from aggregator.engine.small_statements import Evaluator, SmallStatement
 from aggregator.engine.tables import with_tables
 from alder.catalog.field_types import quote
 from alder.common_errors import SPARK_ADVICE, unsupported
@@ -86,10 +87,6 @@ class Pending:
     sql: str
     fixed: tuple[FixedRows, ...] = ()
     stream: RowStream | None = None
-
-    def query(self, source: str) -> str:
-        """Returns the fragment's SELECT, reading its rows from the FROM clause ``source``."""
-        return with_tables(self.sql, {_ROWS: f"SELECT {self.projection} FROM {source}"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +177,7 @@ class Engine:
         self._pool = Pool(
             settings.memory_bytes_max, settings.threads, directory, settings.spill_bytes_max
         )
+        self.evaluator = Evaluator()
         self._copies_bytes = settings.memory_bytes_max // _COPIES_SHARE
         self._copies: WeakKeyDictionary[Database, Copies] = WeakKeyDictionary()
 
@@ -229,24 +227,22 @@ def run(
     inputs: Sequence[Input],
     user_names: Mapping[str, str],
     only_columns: bool = False,
-    prepared: PreparedSql | None = None,
+    small: SmallStatement | None = None,
 ) -> pa.Table:
     """Runs a statement in DuckDB over the given input tables, and returns the result.
 
     Each field of the result has its SQL type as metadata. Columns whose types Arrow lacks are
-    converted, such as VARIANT to JSON. Raises AlderError.
+    converted, such as VARIANT to JSON. ``small`` is the same statement, if it has few rows.
+    Raises AlderError.
     """
     inputs = _without_copies_beside_streams(inputs)
     to_copy = [(part, one.rows) for entry in inputs for one in entry.pending for part in one.fixed]
     while True:
         retry = None
         try:
-            if (
-                prepared
-                and (found := _prepared_result(engine, session, sql, inputs, prepared)) is not None
-            ):
+            if small and (found := _prepared_result(engine, session, small)) is not None:
                 return found
-            prepared = None
+            small = None
             session.copies.prepare(session.cursor, to_copy)
             return _result(engine, session, sql, inputs, only_columns)
         except duckdb.Error as error:
@@ -277,25 +273,31 @@ def _without_copies_beside_streams(inputs: Sequence[Input]) -> Sequence[Input]:
     ]
 
 
-def _prepared_result(
-    engine: Engine, session: Session, sql: str, inputs: Sequence[Input], prepared: PreparedSql
-) -> pa.Table | None:
-    """Runs a statement over few rows with a plan that DuckDB has kept; None if that can't be."""
+def build_small_statement(
+    sql: str, inputs: Sequence[Input], prepared: PreparedSql | None
+) -> SmallStatement | None:
+    """The statement with parameters in place of its values; None unless its input has few rows."""
     pending = [one for entry in inputs for one in entry.pending]
     rows = sum([len(one.rows) for one in pending]) + sum([len(one.rows or ()) for one in inputs])
-    if rows > PREPARED_ROWS_MAX or any(map(attrgetter("stream"), pending)):
+    if not prepared or rows > PREPARED_ROWS_MAX or any(map(attrgetter("stream"), pending)):
         return None
-    texts, tables = dict(prepared.texts), {}
-    for entry in inputs:
-        own = [
-            Pending(one.rows, one.projection, texts.get(one.sql, one.sql)) for one in entry.pending
-        ]
-        tables[entry.name] = _query(
-            session, Input(entry.name, entry.columns, entry.rows, (*own,)), False
-        )
+    texts, tables = dict(prepared.texts), dict[str, pa.Table]()
+
+    def attach(name: str, source: pa.Table | Pending) -> str:
+        tables[name] = source.rows if isinstance(source, Pending) else source
+        return quote(name)
+
+    queries = {entry.name: _query(entry, attach, texts) for entry in inputs}
+    return SmallStatement(with_tables(texts.get(sql, sql), queries), tables, prepared.arguments)
+
+
+def _prepared_result(engine: Engine, session: Session, small: SmallStatement) -> pa.Table | None:
+    """Runs a statement over few rows with a plan that DuckDB has kept; None if that can't be."""
+    for name, rows in small.tables.items():
+        session.attach(name, rows, ranges=False)
     found = session.prepared.run_prepared(
-        with_tables(texts.get(sql, sql), tables),
-        dict(prepared.arguments),
+        small.sql,
+        dict(small.arguments),
         partial(_collected, engine),
         lambda types: not (converted("", types) or any("\0" in one for one in types)),
     )
@@ -325,7 +327,8 @@ def _result(
     sizes = [one.stream.rows_max if one.stream else len(one.rows) for one in pending]
     sizes += [len(one.rows) for one in inputs if one.rows is not None]
     is_large_join = len(inputs) > 1 and max(sizes, default=0) >= integer_ranges.ROWS_MIN
-    sql = with_tables(sql, {one.name: _query(session, one, is_large_join) for one in inputs})
+    attach = partial(_source, session, is_large_join)
+    sql = with_tables(sql, {one.name: _query(one, attach, {}) for one in inputs})
     try:
         relation = session.prepared.relation(sql)
         names = list(relation.columns)
@@ -346,15 +349,19 @@ def _result(
     return _with_types(table, [*zip(names, types, strict=True)])
 
 
-def _query(session: Session, entry: Input, ranges: bool) -> str:
-    """Returns the SELECT that produces an input table, with the SQL types it had on the leaf."""
+def _query(
+    entry: Input, attach: Callable[[str, pa.Table | Pending], str], texts: Mapping[str, str]
+) -> str:
+    """Returns the SELECT that produces an input table, with the SQL types it had on the leaf.
+
+    ``attach`` returns the FROM clause for some rows. ``texts`` replaces the SQL of fragments.
+    """
     parts = []
     if entry.rows is not None:
-        parts.append(
-            selected(entry.columns, session.attach(f"{entry.name}_raw", entry.rows, ranges))
-        )
+        parts.append(selected(entry.columns, attach(f"{entry.name}_raw", entry.rows)))
     for number, pending in enumerate(entry.pending):
-        query = pending.query(_source(session, pending, f"{entry.name}_raw{number}", ranges))
+        rows = f"SELECT {pending.projection} FROM {attach(f'{entry.name}_raw{number}', pending)}"
+        query = with_tables(texts.get(pending.sql, pending.sql), {_ROWS: rows})
         alone = entry.rows is None and len(entry.pending) == 1
         parts.append(query if alone else selected(entry.columns, f"({query})"))
     return " UNION ALL ".join(parts)
@@ -373,8 +380,10 @@ def select_list(columns: Sequence[tuple[str, str]]) -> str:
     )
 
 
-def _source(session: Session, pending: Pending, name: str, ranges: bool) -> str:
-    """Builds the FROM clause for a fragment's rows, using cached copies where they exist."""
+def _source(session: Session, ranges: bool, name: str, pending: pa.Table | Pending) -> str:
+    """Builds the FROM clause for some rows, using cached copies where they exist."""
+    if not isinstance(pending, Pending):
+        return session.attach(name, pending, ranges)
     if pending.stream is not None:
         return session.attach_stream(name, pending.stream)
     rows, copied = pending.rows, list[str]()

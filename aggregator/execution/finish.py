@@ -1,4 +1,4 @@
-"""Runs the last step of a query in DuckDB, on a worker thread, and interrupts it if cancelled."""
+"""Runs the last step of a query: over few rows on the event loop, else in DuckDB on a thread."""
 
 import threading
 from collections.abc import Iterator, Mapping, Sequence
@@ -8,13 +8,12 @@ from typing import Final
 
 import pyarrow as pa
 
-from aggregator.engine.engine import Engine, Input, Session, run
+from aggregator.engine.engine import Engine, Input, Session, build_small_statement, run
 from aggregator.gather.answers import Gathered
 from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.reads.direct_finish import DirectFinish, finish_result
 from aggregator.reads.plan import Plan, Read
 from aggregator.reads.pushdown import ROWS
-from aggregator.reads.small_partials import final_groups
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 from alder_common.engine.prepared_connection import PreparedSql
@@ -61,6 +60,23 @@ async def finish(
     tables: Sequence[Input] = (),
 ) -> pa.Table:
     """Runs the last step of a plan over the tables gathered for it; see :func:`combine`."""
+    if (result := await evaluate(engine, plan, answers, tables)) is not None:
+        return result
+    sql, inputs = _build_last_step(plan, answers, tables)
+    return await combine(engine, workers, sql, inputs, plan.user_names, zone, False, plan.prepared)
+
+
+async def evaluate(
+    engine: Engine, plan: Plan, answers: Sequence[Gathered], tables: Sequence[Input]
+) -> pa.Table | None:
+    """Like :func:`finish`, without DuckDB. Returns None unless the step is simple and small."""
+    small = build_small_statement(*_build_last_step(plan, answers, tables), plan.prepared)
+    return small and await engine.evaluator.run(small)
+
+
+def _build_last_step(
+    plan: Plan, answers: Sequence[Gathered], tables: Sequence[Input]
+) -> tuple[str, list[Input]]:
     sql, inputs = plan.sql, list(tables)
     in_one_step = _aggregates_in_one_step(plan, answers)
     for read, answer in zip(plan.reads, answers, strict=True):
@@ -71,7 +87,7 @@ async def finish(
             inputs.append(Input(name, (), None, (rows,)))
         else:
             inputs.append(Input(read.table, read.columns, answer.finished, answer.pending))
-    return await combine(engine, workers, sql, inputs, plan.user_names, zone, False, plan.prepared)
+    return sql, inputs
 
 
 def _aggregates_in_one_step(plan: Plan, answers: Sequence[Gathered]) -> bool:
@@ -98,12 +114,13 @@ async def combine(
     If the call is cancelled, the statement is removed from the queue or interrupted, and the call
     ends once its thread is free.
     """
+    small = build_small_statement(sql, inputs, prepared)
     engine = engine.limited_to(memory_quota_bytes())
     runs = _Interruptible()
 
     def finished_rows() -> pa.Table:
         with engine.session(zone) as session, runs.on(session):
-            return run(engine, session, sql, inputs, user_names, only_columns, prepared)
+            return run(engine, session, sql, inputs, user_names, only_columns, small)
 
     return await workers.run(lambda: watched(workers.threads, finished_rows, runs.interrupt))
 
@@ -118,10 +135,9 @@ def finished_directly(
         if not all(scan.engine in _GROUPS_FINISHED for scan in answers[0].scans):
             return None
         if not _has_finished_groups(plan.reads[0], answers[0]):
-            groups = final_groups(answers[0].rows, plan.reads[0].fragment.aggregation)
-            return None if groups is None else finish_result(*plan.direct, groups)
+            return None
     is_sorted = shares_memory and is_sorted_by_leaf(plan.direct[0], plan.reads[0], answers[0])
-    if is_in_file(answers[0].rows) and (plan.direct[0].orders or plan.direct[0].constants):
+    if is_in_file(answers[0].rows) and plan.direct[0].orders:
         return None  # Arrow would compute whole columns in memory.
     return finish_result(*plan.direct, answers[0].rows, is_sorted)
 

@@ -43,26 +43,17 @@ _SCHEMAS: Final[LruCache[Hashable, tuple[pa.Schema, list[int], pa.Schema]]] = Lr
 
 
 @dataclass(frozen=True, slots=True)
-class ConstantColumn:
-    """A literal in a select list: its SQL type, and its value."""
-
-    sql_type: str
-    value: pa.Scalar
-
-
-@dataclass(frozen=True, slots=True)
 class DirectFinish:
     """The projection, order, offset and limit that turn gathered rows into the result.
 
-    ``columns``: pairs of input column and result name. ``constants``: columns that have the same
-    value in every row. ``nulls_first``: the sort keys whose NULLs come first.
+    ``columns``: pairs of input column and result name. ``nulls_first``: the sort keys whose NULLs
+    come first.
     """
 
     columns: tuple[tuple[str, str], ...]
     orders: tuple[tuple[str, bool], ...]
     offset: int
     limit: int | None
-    constants: Mapping[str, ConstantColumn]
     nulls_first: tuple[str, ...] = ()
 
 
@@ -145,16 +136,8 @@ def direct_finish(
         return None if node is None else _group_column(node, end.groups)
 
     columns: list[tuple[str, str]] = []
-    constants: dict[str, ConstantColumn] = {}
     for item, name in zip(end.items, names, strict=True):
-        node = expand_aliases(item, end.items)
-        constant = None if node is None else _constant(node)
-        if constant is not None:
-            place = f"constant {len(columns)}"
-            constants[place] = constant
-            columns.append((place, name))
-            continue
-        column = column_of(node)
+        column = column_of(expand_aliases(item, end.items))
         if column is None or results.get(column) not in STATE_IS_RESULT | {""}:
             return None
         columns.append((column, name))
@@ -166,9 +149,7 @@ def direct_finish(
         if entry.nulls == "FIRST":
             nulls_first.append(column)
         orders.append((column, entry.direction == "DESC"))
-    return DirectFinish(
-        tuple(columns), tuple(orders), end.offset, end.limit, constants, tuple(nulls_first)
-    )
+    return DirectFinish(tuple(columns), tuple(orders), end.offset, end.limit, tuple(nulls_first))
 
 
 def describe_select(query: Select) -> leaf_pb2.Selection | None:
@@ -202,8 +183,7 @@ def finish_result(
     Returns None if a column is missing, or if Arrow would sort differently from DuckDB. DuckDB
     sorts NaN above every number, and Arrow can't sort intervals.
     """
-    there = {*groups.column_names, *plan.constants}
-    if not there.issuperset(map(itemgetter(0), plan.columns + plan.orders)):
+    if not {*groups.column_names}.issuperset(map(itemgetter(0), plan.columns + plan.orders)):
         return None
     if plan.orders and not is_sorted:
         for name, _ in plan.orders:
@@ -218,8 +198,6 @@ def finish_result(
         groups = groups.take(pc.sort_indices(groups, sort_keys=keys))
     if plan.offset or (plan.limit is not None and plan.limit < len(groups)):
         groups = groups.slice(plan.offset, plan.limit)
-    for name, constant in plan.constants.items():
-        groups = groups.append_column(name, pa.repeat(constant.value, groups.num_rows))
     # Arrow compares schemas in much less time than it hashes their types.
     known = _SCHEMAS.get(key := (plan.columns, tuple(types)))
     if known is None or not known[0].equals(groups.schema, check_metadata=True):
@@ -235,15 +213,3 @@ def finish_result(
 def _group_column(node: Expression, groups: str) -> str | None:
     names = tree.names_of(node)
     return names[1] if len(names) == 2 and names[0] == groups else None
-
-
-def _constant(node: Expression) -> ConstantColumn | None:
-    """Converts a literal whose SQL type is certain. Returns None for any other expression."""
-    match tree.literal(node):
-        case "BOOLEAN", text:
-            return ConstantColumn("BOOLEAN", pa.scalar(text == "true"))
-        case "STRING", text:
-            return ConstantColumn("VARCHAR", pa.scalar(text))
-        case "INTEGER", text if abs(int(text)) < 1 << 31:
-            return ConstantColumn("INTEGER", pa.scalar(int(text), pa.int32()))
-    return None

@@ -58,5 +58,4 @@ def finished_rows(
     found = direct_finish(end, result_names, dict.fromkeys(types, ""))
     if found is None or "VARIANT" in types.values():
         return None
-    types |= {name: one.sql_type for name, one in found.constants.items()}
     return found, tuple(types[name] for name, _ in found.columns)

@@ -207,7 +207,7 @@ class Evaluation:
     def _only_gathering(self, read: Read) -> Plan:
         """A plan whose result is what the leaves send."""
         names, types = zip(*read.columns, strict=True)
-        direct = DirectFinish(tuple((name, name) for name in names), (), 0, None, {}), types
+        direct = DirectFinish(tuple((name, name) for name in names), (), 0, None), types
         return Plan(PlanClass.ROWS, (read,), f"FROM {read.table}", self._plan.user_names, direct)
 
     async def _finished(self, partials: pa.Table) -> pa.Table:

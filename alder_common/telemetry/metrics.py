@@ -177,6 +177,7 @@ class Cache(StrEnum):
     TAIL_LISTS = "tail lists"
     RELATIONS = "relations"
     PREPARED_STATEMENTS = "prepared statements"
+    COMPILED_SELECTS = "compiled selects"
     LOG_BLOCKS = "log blocks"
     LOG_OBJECTS = "log objects"
     BATCHES = "batches"

@@ -159,11 +159,10 @@ def test_forms_return_the_rows_of_duckdb(tmp_path, request, round_number):
         pytest.fail("\n".join([f"--seed {seed}: {len(wrong)} differ", *wrong[:25]]), pytrace=False)
 
 
-def test_a_form_needs_at_most_one_statement_which_is_planned_once(tmp_path, monkeypatch):
+def test_no_form_needs_a_statement_in_duckdb(tmp_path, monkeypatch):
     rng, statements = random.Random(1), []
     lines = [event_line(rng, number, is_awkward=False) for number in range(SIZE.events)]
     all_forms = [forms.base_form(), *forms.single_changes(1), *forms.generate(1, 12)]
-    monkeypatch.setattr(prepared_connection, "KEPT_RUN_S_MAX", float("inf"))
     for name in ("_execute", "_prepare", "relation"):
         method = getattr(prepared_connection.PreparedConnection, name)
 
@@ -187,9 +186,7 @@ def test_a_form_needs_at_most_one_statement_which_is_planned_once(tmp_path, monk
                 statements.clear()
                 clients.run(PROTOCOLS[0], calls.draw(form, tenant))
             needed[form.describe()] = statements.copy()
-    assert {name: own for name, own in needed.items() if own not in ([], ["_execute"])} == {}
-    for name in ("two scalars", "objects", "list", "*", "_doc", "pages", "totals", "tenant view"):
-        assert needed[name] == [], name
+    assert {name: own for name, own in needed.items() if own} == {}
 
 
 SPELLINGS = (

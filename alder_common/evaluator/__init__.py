@@ -1,0 +1,1 @@
+"""Evaluates simple SELECTs over few rows in Python, for aggregators and leaves."""
