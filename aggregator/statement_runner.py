@@ -83,7 +83,7 @@ class StatementRunner:
                 run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
         plain = self.quick_inserts.recognize(request)
         command = self._checked(plain.command) if plain else self._command(request)
-        free = command is not None and command.always_runs
+        free = self._bypasses_admission(request.sql, command)
 
         def work() -> Awaitable[Answer]:
             if plain:
@@ -92,7 +92,7 @@ class StatementRunner:
             return self._run_admitted(place, run, command)
 
         with (
-            self.quotas.enforced(limit_s, exempt=free),
+            self.quotas.enforced(limit_s, exempt=free and command is not None),
             _owned(run, exempt=free),
         ):
             try:
@@ -143,6 +143,13 @@ class StatementRunner:
     def _checked(self, command: Command) -> Command:
         check_privileges(command, IDENTITY.get(), self.server.follower.snapshot)
         return command
+
+    def _bypasses_admission(self, sql: str, command: Command | None) -> bool:
+        """True for a command that runs no query, and for a health check such as `SELECT 1`."""
+        if command is not None:
+            return command.always_runs
+        parsed = self.server.queries.brief_statement(sql)
+        return parsed is not None and not (parsed.tables or parsed.parameters)
 
     async def _run_plain(self, insert: PlainInsert, run: Run, limit_s: float) -> Answer:
         """A plain INSERT needs an execution slot only on the general path."""

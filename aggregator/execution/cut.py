@@ -89,7 +89,7 @@ class CutSelector:
         plan, raises NotLoaded during the first snapshot of a table.
         """
         names, stamps = tuple(collections), self._stamps(run, collections)
-        known = self._newest.get(names) if stamps else None
+        known = None if stamps is None else self._newest.get(names)
         found, inserts = known[2] if known and known[0] == stamps else None, self.inserts.stamp()
         if not (known and found and known[1] == inserts):
             inserted = {name: self.inserts.position(one) for name, one in collections.items()}
@@ -102,7 +102,7 @@ class CutSelector:
             while found is None:
                 found = await self._try_select(run, collections, inserted, needs_rows, waits)
             is_lasting = found.is_final and not found.unindexed
-            if is_lasting and stamps and len(found.followed_tables()) == len(names):
+            if is_lasting and stamps is not None and len(found.followed_tables()) == len(names):
                 self._newest.put(names, (stamps, inserts, found))
             run.scatter_us += since_us(begin)
         if run.request.consistency and any(map(_HAS_COMMITS, collections.values())):

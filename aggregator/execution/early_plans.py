@@ -11,11 +11,10 @@ shards are asked for their schemas about once a second, while queries skip some.
 import asyncio
 import contextvars
 import time
-from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from aggregator.execution.cut import CutSelector
 from aggregator.execution.model import Cut, Prepared, Run
@@ -23,7 +22,16 @@ from aggregator.gather.assumed_cut import AssumedCut
 from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.gather.scatter import Scatter
 from aggregator.planning.plan_templates import BoundPlan
-from aggregator.reads.shard_keys import has_slots, may_skip_shards, slots_of_plan, with_slots
+from aggregator.planning.prepared import PreparedStatement
+from aggregator.reads.plan import State
+from aggregator.reads.shard_keys import (
+    Slots,
+    has_slots,
+    may_skip_shards,
+    slots_for,
+    slots_of_plan,
+    with_slots,
+)
 from aggregator.statement.table_name import TableName
 from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection
@@ -31,6 +39,7 @@ from alder.catalog.positions import PositionVector
 from alder.errors import AlderError
 from alder.v1 import query_pb2
 from alder_common.fragments.assumed_state import outdated
+from alder_common.tasks.at_once import at_once
 
 SURVEY_EVERY_S: Final = 1.0
 SURVEY_AGE_S_MAX: Final = 2.0
@@ -38,13 +47,13 @@ SURVEY_AGE_S_MAX: Final = 2.0
 RECENT_S: Final = 0.025
 """While rows arrive so fast that leaves rarely agree, positions of this age are used as the cut."""
 
-PlanAlone = Callable[[Cut], Awaitable[BoundPlan | None]]
+PlanAlone = Callable[[Cut], Coroutine[Any, Any, BoundPlan | None]]
 """Plans the statement for some schemas; None if that needs the results of other queries."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outline:
-    """The shards that a query needs, by table name. ``prepared`` is its plan for all shards.
+    """The shards that a query needs, by table name. ``prepared`` is the plan that said so.
 
     ``may_assume`` is false if a request for positions is likely to save more than it costs.
     """
@@ -54,11 +63,12 @@ class Outline:
     may_assume: bool = True
 
     def plan_for(self, at: Cut) -> BoundPlan | None:
-        """The plan, if it was made for the same shards, replicas and schemas as a cut has."""
-        if self.prepared is None or self.prepared.at.collections != at.collections:
+        """The plan, if it was made for the same schemas and layout as a cut has."""
+        if self.prepared is None:
             return None
-        before = self.prepared.at.states
-        is_same = all(one.schema is before[key].schema for key, one in at.states.items())
+        before, now = self.prepared.at.tables, at.tables
+        is_same = all(one.schema is before.states[name].schema for name, one in now.states.items())
+        is_same = is_same and (before.versions, before.layouts) == (now.versions, now.layouts)
         return self.prepared.bound if is_same else None
 
 
@@ -77,7 +87,12 @@ class EarlyPlans:
         await asyncio.gather(*self._surveys.values(), return_exceptions=True)
 
     async def outline(
-        self, run: Run, collections: Mapping[str, Collection], plan: PlanAlone, is_retry: bool
+        self,
+        run: Run,
+        collections: Mapping[str, Collection],
+        prepared: PreparedStatement,
+        plan: PlanAlone,
+        is_retry: bool,
     ) -> Outline | None:
         """Finds the shards that a query needs; None if it must ask all shards for their state."""
         whole, policy = collections.values(), run.coverage.policy
@@ -95,7 +110,7 @@ class EarlyPlans:
         if is_new:
             await self._survey(whole, 0.0)
         while True:
-            outline = await self._try_outline(collections, plan)
+            outline = await self._try_outline(collections, prepared, plan)
             # The keys of one table may let another skip shards.
             is_whole = outline and outline.needed == collections and len(collections) == 1
             if is_new or is_whole:
@@ -155,8 +170,8 @@ class EarlyPlans:
             if self.cuts.whole_cuts.with_commits([collection]):
                 raise outdated("the collection has got a commit")
             own = tuple(one for one in collection.shards if one.shard in read)
-            served = self.scatter.served
-            served[key] = served[key].with_cut(replace(collection, shards=own), cut)
+            asked = collection if len(own) == len(shards) else replace(collection, shards=own)
+            self.scatter.served[key] = self.scatter.served[key].with_cut(asked, cut)
             self.cuts.poison_statements.answered(one.leaf for one in own)
             report(cut)
 
@@ -166,27 +181,35 @@ class EarlyPlans:
         return bool(self.scatter.last_seen[collection.collection_id].schemas.parts)
 
     async def _try_outline(
-        self, collections: Mapping[str, Collection], plan: PlanAlone
+        self, collections: Mapping[str, Collection], prepared: PreparedStatement, plan: PlanAlone
     ) -> Outline | None:
         whole = collections.values()
         seen = [self.scatter.last_seen[one.collection_id] for one in whole]
         if not all(one.schemas.parts for one in seen):
             return None
-        states = {one.collection_id: self.scatter.seen_state(one) for one in whole}
-        at = Cut(collections, {}, states, {})
+        planned = None
         try:
-            if (planned := await plan(at)) is None:
+            if prepared.needs_one_shard:  # All single shards have one plan, which then runs too.
+                at = self._seen({n: with_slots(one, set()) for n, one in collections.items()})
+                planned = at_once(plan(at))
+            if planned is None and (planned := await plan(at := self._seen(collections))) is None:
                 return None
         except AlderError:
             return None  # A newer schema may have the missing field.
-        slots = slots_of_plan(planned.plan, collections, states)
+        slots = _slots(planned, collections, at.states)
         needed = {
             name: with_slots(one, slots.get(one.collection_id)) for name, one in collections.items()
         }
+        prepared.needs_one_shard = all(len(one.shards) == 1 for one in needed.values())
         # If keys are hashed as text, a number skips shards only if they are known to lack strings.
         hashes_text = any(one.key_form is not KeyForm.NORMAL for one in whole)
-        gains = hashes_text and slots != slots_of_plan(planned.plan, collections, states, True)
+        gains = hashes_text and slots != _slots(planned, collections, at.states, True)
         return Outline(needed, Prepared(planned, at), not gains)
+
+    def _seen(self, collections: Mapping[str, Collection]) -> Cut:
+        """A cut without positions, for the planner."""
+        states = {one.collection_id: self.scatter.seen_state(one) for one in collections.values()}
+        return Cut(collections, {}, states, {})
 
     async def _survey(self, collections: Iterable[Collection], age_s_max: float) -> bool:
         """Starts the surveys that are due. True if it has waited for some, as they were too old."""
@@ -210,6 +233,18 @@ class EarlyPlans:
             del self._surveys[collection.collection_id]
 
 
+def _slots(
+    bound: BoundPlan,
+    collections: Mapping[str, Collection],
+    states: Mapping[int, State],
+    is_current: bool = False,
+) -> dict[int, Slots]:
+    if bound.lookup is None:
+        return slots_of_plan(bound.plan, collections, states, is_current)
+    key = (collection := collections[bound.outline.reads[0].collection]).collection_id
+    return {key: slots_for(bound.lookup_terms(), collection, states[key].schema, is_current)}
+
+
 def narrowed(at: Cut, collections: Mapping[str, Collection]) -> Cut:
     """Marks the collections of which a cut skips shards. ``collections`` have all shards."""
     skipping = {
@@ -228,13 +263,13 @@ def check_plan(prepared: Prepared, is_helper: bool) -> None:
     runs later, at the same cut.
     """
     plan, at = prepared.outline, prepared.at
-    if at.narrowed:
-        needed, chosen = slots_of_plan(prepared.plan, at.collections, at.states), at.by_id()
+    if at.narrowed and not prepared.is_outlined:
+        needed, chosen = _slots(prepared.bound, at.collections, at.states), at.by_id()
         if not all(has_slots(chosen[key], needed[key]) for key in needed.keys() & at.narrowed):
             raise outdated("the plan needs more shards")
     if at.assumed:
         # The first fragment fixes the cut, so it must read all shards that later ones do.
-        reads = Counter(at.collections[one.collection].collection_id for one in plan.reads)
-        is_once = reads == Counter(at.assumed.keys()) and len(reads) == len(at.collections)
+        reads = sorted([at.collections[one.collection].collection_id for one in plan.reads])
+        is_once = reads == sorted(at.assumed) and len(reads) == len(at.collections)
         if is_helper or plan.colocated or not is_once:
             raise outdated("the plan needs its cut first")

@@ -216,14 +216,18 @@ class Cut:
         """The replicas from which the named collection is read."""
         return self.routes[self.collections[name].collection_id]
 
-    def matching(self, read: Read) -> Collection:
-        """The collection of a read, with only the shards that can have its rows."""
+    def matching(self, read: Read, lookup: BoundPlan | None = None) -> Collection:
+        """The collection of a read, with only the shards that can have its rows.
+
+        ``lookup`` has the values, if the read is that of its outline.
+        """
         collection = self.collections[read.collection]
         if not may_skip_shards(collection):
             return collection
         key = collection.collection_id
         is_current = key not in self.assumed and key not in self.narrowed
-        slots = slots_for(read.fragment.terms, collection, self.states[key].schema, is_current)
+        terms = lookup.lookup_terms() if lookup else read.fragment.terms
+        slots = slots_for(terms, collection, self.states[key].schema, is_current)
         return with_slots(collection, slots)
 
     def by_id(self) -> dict[int, Collection]:
@@ -263,11 +267,21 @@ class Cut:
 
 
 class Prepared:
-    """A plan, the cut that it reads, and any tables that its SQL reads besides gathered ones."""
+    """A plan, the cut that it reads, and any tables that its SQL reads besides gathered ones.
 
-    __slots__ = ("at", "bound", "outline", "tables")
+    ``is_outlined``: the cut has the shards that this very plan was found to need.
+    """
 
-    def __init__(self, plan: BoundPlan | Plan, at: Cut, tables: tuple[Input, ...] = ()) -> None:
+    __slots__ = ("at", "bound", "is_outlined", "outline", "tables")
+
+    def __init__(
+        self,
+        plan: BoundPlan | Plan,
+        at: Cut,
+        tables: tuple[Input, ...] = (),
+        is_outlined: bool = False,
+    ) -> None:
+        self.is_outlined: Final = is_outlined
         self.bound: Final = plan if isinstance(plan, BoundPlan) else BoundPlan(plan)
         self.outline: Final = self.bound.outline
         """The plan, perhaps with marks in place of its values."""

@@ -459,9 +459,9 @@ class Queries:
                 partial(self._subqueries.plan_alone, run, statement),
                 next(attempts) > 0,
             )
-            outline = (
-                await early.outline(run, collections, plan, is_retry) if skips_shards else None
-            )
+            outline = None
+            if skips_shards:
+                outline = await early.outline(run, collections, allowed.prepared, plan, is_retry)
             is_early = outline and outline.may_assume and runs
             if outline and is_early and (at := early.assume_cut(run, collections, outline.needed)):
                 with _unless_outdated():
@@ -482,7 +482,8 @@ class Queries:
 
         async def run_at(at: Cut, plan: BoundPlan | None = None) -> T:
             while True:
-                run.prepared, plan = Prepared(plan, at) if plan else await prepare_at(at), None
+                run.prepared = Prepared(plan, at, (), True) if plan else await prepare_at(at)
+                plan = None
                 if runs and run.version is not None:
                     _check_saved_query(run, run.version, run.prepared.outline)
                 try:

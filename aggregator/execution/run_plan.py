@@ -40,7 +40,6 @@ from aggregator.protection.running import Stage
 from aggregator.reads.direct_finish import finish_result
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
-from aggregator.reads.shard_keys import may_skip_shards
 from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
@@ -49,7 +48,7 @@ from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2, query_pb2
 from alder_common.engine.spill_files import size_bytes_of
-from alder_common.fragments.lookup_call import LookupCall
+from alder_common.fragments.lookup_call import LookupCall, NeedsFragment, only_values
 from alder_common.fragments.physical_plan import FragmentMode, Statistics, Step, physical_plan
 from alder_common.fragments.switches import copy_switches
 from alder_common.logs.queries import TRACEPARENT
@@ -87,8 +86,9 @@ class PlanRunner:
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
         lookup, at = prepared.bound.lookup, prepared.at
-        is_here = at.shares_memory and not TRACEPARENT.get() and _is_plain(run, at)
-        if lookup and is_here and (answered := await self._look_up(run, prepared, lookup)):
+        is_latest = run.request.consistency == query_pb2.CONSISTENCY_LATEST
+        is_usual = lookup and not (is_latest or TRACEPARENT.get()) and _is_plain(run, at)
+        if lookup and is_usual and (answered := await self._look_up(run, prepared, lookup)):
             return answered
         if prepared.outline.constant:
             kept = self._constants.get((prepared.plan.sql, run.zone))
@@ -104,29 +104,44 @@ class PlanRunner:
     async def _look_up(
         self, run: Run, prepared: Prepared, lookup: LookupTemplate
     ) -> Answered | None:
-        """Runs a plan without sending its fragment, if its few rows are on one leaf here."""
+        """Runs a plan without sending its fragment; None unless its leaves have kept that."""
         at, (read,), begin = prepared.at, prepared.outline.reads, time.monotonic()
-        collection = at.collections[read.collection]
-        if may_skip_shards(collection):
-            collection = at.matching(prepared.plan.reads[0])
-        by_leaf = collection.shards_by_leaf()
-        if len(by_leaf) != 1 or run.request.consistency == query_pb2.CONSISTENCY_LATEST:
-            return None
-        ((leaf, shards),), cut = by_leaf.items(), at.positions[read.collection]
+        collection = at.matching(read, prepared.bound)
         values, limit, direct = lookup.fill(prepared.bound.values)
-        key = collection.collection_id
-        call = LookupCall(lookup.plan_id, key, shards, cut, values, limit, True)
-        bytes_max = min(self._settings.gathered_bytes_max, memory_quota_bytes() or SMALL_BYTES)
-        if (found := self._scatter.look_up(leaf, call, bytes_max)) is None:
+        key, cut = collection.collection_id, at.positions[read.collection]
+        bytes_max = self._settings.gathered_bytes_max
+        bytes_max = min(bytes_max, memory_quota_bytes() or bytes_max)
+        if at.shares_memory and len(by_leaf := collection.shards_by_leaf()) == 1:
+            ((leaf, shards),) = by_leaf.items()
+            call = LookupCall(lookup.plan_id, key, shards, cut, values, limit, True)
+            if (found := self._scatter.look_up(leaf, call, min(bytes_max, SMALL_BYTES))) is None:
+                return None
+            sql = prepared.plan.reads[0].fragment.sql if found[0].projection else ""
+            answer = gathered([found], sql)
+        elif lookup.is_kept:
+            will_wait()
+            run.progress.stage = Stage.GATHERING
+            request = _addressed(run, collection, lookup.plan_id)
+            request.lookup.CopyFrom(only_values(values, limit))
+            if (assumed := at.assumed.get(key)) is None:
+                request.at.CopyFrom(cut.to_proto())
+            route, timeout_s = at.route(read.collection), left_s(run, self._settings.margin_s)
+            budget, died = Budget(bytes_max, run.progress), run.coverage.died.add
+            try:
+                answer = await self._scatter.run(
+                    route.only(collection), request, timeout_s, budget, died=died, assumed=assumed
+                )
+            except NeedsFragment:
+                run.progress.begin_attempt()
+                return None
+        else:
             return None
-        is_handed_over = bool(found[0].projection)
-        answer = gathered([found], prepared.plan.reads[0].fragment.sql if is_handed_over else "")
         run.scatter_us += (waited_us := since_us(begin))
         result = None
-        if direct and not is_handed_over:
+        if direct and not answer.pending and len(answer.leaves) == 1:
             end, types = direct
             result = finish_result(end, types, answer.rows, is_sorted_by_leaf(end, read, answer))
-        is_brief = result is not None
+        is_brief = result is not None and at.shares_memory
         if result is None:
             run.progress.stage = Stage.FINISHING
             result = await self._finished(run, prepared, (answer,))
@@ -268,8 +283,8 @@ class PlanRunner:
         collection = at.collections[read.collection]
         request = _request(run, at, read, colocated)
         request.hands_over_only_few = not _may_hand_over(prepared.plan)
-        if (lookup := prepared.bound.lookup) and _is_plain(run, at):
-            request.plan_id = lookup.plan_id
+        lookup = prepared.bound.lookup if _is_plain(run, at) else None
+        request.plan_id = lookup.plan_id if lookup else 0
         route, died = at.route(read.collection), run.coverage.died.add
         joined = None if colocated is None else at.route(colocated.collection)
         if joined is None:
@@ -305,7 +320,7 @@ class PlanRunner:
             )
         if read.search is not None and len(collection.shards_by_leaf()) > 1:
             return await first_groups(call, read.search, not request.latest)
-        return await self._scatter.run(
+        answer = await self._scatter.run(
             route,
             request,
             left_s(run, self._settings.margin_s),
@@ -315,6 +330,9 @@ class PlanRunner:
             joined=joined,
             assumed=assumed,
         )
+        if lookup:
+            lookup.is_kept = all(one.is_lookup for one in answer.leaves)
+        return answer
 
 
 def operators(run: Run, prepared: Prepared, scatter: Scatter) -> dict[str, list[Step]]:
@@ -363,26 +381,28 @@ def _accepts_rows(read: Read, collection: Collection) -> bool:
     return not (read.distinct_column or may_mix)
 
 
+def _addressed(run: Run, collection: Collection, plan_id: int = 0) -> leaf_pb2.FragmentRequest:
+    return leaf_pb2.FragmentRequest(
+        collection=collection.name,
+        collection_id=collection.collection_id,
+        epoch=collection.epoch,
+        query_id=run.query_id,
+        shape_id=run.shape_id,
+        plan_id=plan_id,
+    )
+
+
 def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.FragmentRequest:
     """Builds the leaf request for one table of a statement, without the list of shards.
 
     ``colocated`` is an optional second table. Each leaf joins the first table with its local rows
     of the second table.
     """
-    collection = at.collections[read.collection]
-    request = leaf_pb2.FragmentRequest(
-        collection=collection.name,
-        collection_id=collection.collection_id,
-        epoch=collection.epoch,
-        fragment=read.fragment,
-        latest=_reads_latest(run, read),
-        all_stored=_reads_stored(run, read),
-        query_id=run.query_id,
-        shape_id=run.shape_id,
-        user=IDENTITY.get().user,
-        traceparent=TRACEPARENT.get(),
-        memory_bytes_max=memory_quota_bytes(),
-    )
+    request = _addressed(run, at.collections[read.collection])
+    request.fragment.CopyFrom(read.fragment)
+    request.latest, request.all_stored = _reads_latest(run, read), _reads_stored(run, read)
+    request.user, request.traceparent = IDENTITY.get().user, TRACEPARENT.get()
+    request.memory_bytes_max = memory_quota_bytes()
     copy_switches(run.request, request)
     if run.zone and may_depend_on_zone(read.fragment):
         request.fragment.time_zone = run.zone

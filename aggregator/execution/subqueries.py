@@ -23,6 +23,7 @@ from aggregator.statement.open_pivots import OpenPivot
 from alder.common_errors import invalid
 from alder.v1 import query_pb2
 from alder_common.fragments.switches import copy_switches
+from alder_common.tasks.at_once import will_wait
 from alder_common.telemetry.metrics import Cache, count_lookup
 
 RunPlan = Callable[[Run, Prepared], Awaitable[Answered]]
@@ -122,6 +123,7 @@ class Subqueries:
 
     async def _with_spellings(self, run: Run, wanted: Set[StringPath], at: Cut) -> Cut:
         """Returns the cut with the current spellings of some paths, in one call for each leaf."""
+        will_wait()
         paths: dict[int, set[str]] = {}
         for name, path in wanted:
             paths.setdefault(at.collections[name].collection_id, set()).add(path)

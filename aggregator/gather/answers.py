@@ -20,7 +20,7 @@ class LeafAnswer:
     sort value than this. ``sealed_...``: see FragmentTrailer in ``leaf.proto``. ``unfinished``: the
     leaf is in this process and returned the fragment's input rows instead of its result.
     ``streamed``: it did so as a stream. ``overtaken_by``: the leaf that won a hedged request for
-    these shards.
+    these shards. ``is_lookup``: the leaf keeps the fragment's lookup for other values.
     """
 
     leaf: str
@@ -36,6 +36,7 @@ class LeafAnswer:
     sealed_known: bool = False
     overtaken_by: str = ""
     streamed: bool = False
+    is_lookup: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +91,7 @@ def leaf_answer(
         trailer.sealed_rows,
         trailer.sealed_known,
         streamed=answer.stream is not None,
+        is_lookup=trailer.is_lookup,
     )
 
 

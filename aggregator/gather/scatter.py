@@ -51,7 +51,7 @@ from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
-from alder_common.fragments.lookup_call import LookupCall
+from alder_common.fragments.lookup_call import LookupCall, NeedsFragment
 from alder_common.fragments.own_changes import are_changes_missing, reads_own_changes
 from alder_common.fragments.request_kinds import kind_of
 from alder_common.interfaces.tiers import NodeDirectory
@@ -385,6 +385,8 @@ class Scatter:
         connection breaks meanwhile. ``unfinished``: leaves in this process may return input rows
         instead of running the fragment. ``joined``: a second collection that each leaf joins from
         its local shards. ``assumed``: it has the cut, which this call may have to close.
+
+        Raises NeedsFragment if the request is a ``lookup`` that some leaf does not run.
         """
         joined_shards = {} if joined is None else joined.collection.shards_by_leaf()
         routed = route.collection.shards_by_leaf()
@@ -428,6 +430,8 @@ class Scatter:
                 answer = await self._with_own_changes(call, reads, leaf, timeout_s)
             else:
                 answer = await call()
+            if own.HasField("lookup") and not answer.trailer.is_lookup:
+                raise NeedsFragment
             if answer.release is not None:
                 budget.streams.callback(answer.release)
             if revision := answer.trailer.commits_revision:

@@ -10,9 +10,9 @@ numbers instead, because the planner adds them up and puts them into integer fie
 import re
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from operator import attrgetter, itemgetter
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, cast
 
 from google.protobuf.message import Message
 
@@ -28,6 +28,7 @@ from aggregator.statement.placeholders import (
     Placeholder,
     ValuesNeeded,
 )
+from alder.v1.leaf_pb2 import Term
 from alder_common.fragments.lookup_call import values_of
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Expression, Node, Query
@@ -69,14 +70,17 @@ def has_other_row_counts(query: Query) -> bool:
     return _ROW_COUNT_MARK.search(repr(query.replace(limit=None))) is not None
 
 
-class LookupTemplate(NamedTuple):
+@dataclass(slots=True)
+class LookupTemplate:
     """All that varies in a plan whose only fragment may be a lookup on its leaves.
 
     ``fill`` gives the JSON of each term's values, the fragment's limit, and the plan's ``direct``.
+    ``is_kept``: the last leaves that got the fragment have kept it as a lookup.
     """
 
     plan_id: int
     fill: _Fill
+    is_kept: bool = False
 
 
 class BoundPlan:
@@ -105,6 +109,15 @@ class BoundPlan:
         if self._plan is None:
             self._plan = cast(_Fill, self._fill)(self.values)
         return self._plan
+
+    def lookup_terms(self) -> Sequence[Term]:
+        """The terms of a plan that has a ``lookup``, without filling in all the rest."""
+        terms = self.outline.reads[0].fragment.terms
+        values = cast(LookupTemplate, self.lookup).fill(self.values)[0]
+        return [
+            Term(path=one.path, operator=one.operator, values_json=own)
+            for one, own in zip(terms, values, strict=True)
+        ]
 
 
 def _may_be_lookup(plan: Plan) -> bool:

@@ -34,17 +34,18 @@ class ResolvedNames(NamedTuple):
 class PreparedStatement:
     """All that the statements of one shape share.
 
-    ``is_brief``: the last run had nothing to wait for. The other entries are the shape's plans and
-    rewritten statements. The key of each has all that it depends on besides the shape.
+    ``is_brief``: the last run had nothing to wait for. ``needs_one_shard``: its values led to one
+    shard of each table. The entries are the shape's plans and rewritten statements. The key of
+    each has all that it depends on besides the shape.
     """
 
-    __slots__ = ("_entries", "_key", "_owner", "_weight", "is_brief", "resolved")
+    __slots__ = ("_entries", "_key", "_owner", "_weight", "is_brief", "needs_one_shard", "resolved")
 
     def __init__(self, owner: LruCache[bytes, PreparedStatement], key: bytes) -> None:
         self._owner, self._key, self._weight = owner, key, 1
         self._entries: dict[Hashable, tuple[object, int]] = {}
         self.resolved: ResolvedNames | None = None
-        self.is_brief = False
+        self.is_brief = self.needs_one_shard = False
 
     def __len__(self) -> int:
         return len(self._entries)

@@ -59,7 +59,7 @@ A plan holds several copies of the values.
 """
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
-_DISTRIBUTIONS: Final[LruCache[Hashable, tuple[Collection, Distribution]]] = LruCache(_NAMES_MAX)
+_DISTRIBUTIONS: Final[LruCache[Hashable, tuple[Collection, Distribution]]] = LruCache(1 << 10)
 
 
 @dataclass(frozen=True, slots=True)

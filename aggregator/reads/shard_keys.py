@@ -22,6 +22,7 @@ from alder.v1.leaf_pb2 import Term
 from alder_common.catalog.schema import Schema
 from alder_common.catalog.sharding import Sharding, normal_form
 from alder_common.fragments.merged_paths import merged_path
+from alder_common.lru import LruCache
 from alder_common.records.change_events import NO_KEY
 from alder_common.sql.integer_widths import WIDE_MIN
 from alder_common.sql.spellings import has_numbers, has_times, spellings_of_text
@@ -39,6 +40,8 @@ _LONG_INTEGER: Final = sql_types.LONG_INTEGER.lower()
 _UNUSUAL: Final = re.compile(r"\s*[\[{]|\s*[-+]?(0[xXbB][\da-fA-F_]+|[\d.]+_[\d._]+)\s*\Z")
 """Strings that may equal an object, a list, or a number that they don't look like."""
 _SLOT_END: Final = attrgetter("slot_end")
+_NARROWED: Final[LruCache[tuple[int, ...], tuple[Collection, Collection]]] = LruCache(1 << 10)
+"""By the ``id()`` of a collection, which the entry keeps from being reused, and some shards."""
 
 
 def may_skip_shards(collection: Collection) -> bool:
@@ -90,7 +93,10 @@ def with_slots(collection: Collection, slots: Slots) -> Collection:
     kept = sorted({at for slot in slots if (at := _index_of(collection, slot)) is not None})
     if len(kept) == len(shards):
         return collection
-    return replace(collection, shards=tuple(shards[at] for at in kept or [0]))
+    if (found := _NARROWED.get(key := (id(collection), *kept))) is None:
+        found = collection, replace(collection, shards=tuple(shards[at] for at in kept or [0]))
+        _NARROWED.put(key, found)
+    return found[1]
 
 
 def has_slots(collection: Collection, slots: Slots) -> bool:

@@ -103,6 +103,8 @@ def cut(vectors: Iterable[PositionVector]) -> PositionVector:
     that its result is consistent (invariant I4).
     """
     known = list(vectors)
+    if len(known) == 1:
+        return known[0]
     keys = {key for vector in known for key in vector}
     return PositionVector({key: min(vector[key] for vector in known) for key in keys})
 

@@ -19,7 +19,17 @@ class LookupCall(NamedTuple):
     may_hand_over: bool
 
 
+class NeedsFragment(Exception):
+    """A leaf that got only the values of a lookup must get the whole fragment."""
+
+
 def values_of(fragment: leaf_pb2.Fragment) -> tuple[tuple[tuple[str, ...], ...], int | None]:
     """The ``values`` and the ``limit`` of a fragment."""
     limit = fragment.selection.limit if fragment.selection.HasField("limit") else None
     return (*[(*one.values_json,) for one in fragment.terms],), limit
+
+
+def only_values(values: Sequence[tuple[str, ...]], limit: int | None) -> leaf_pb2.Fragment:
+    """A fragment that has nothing but what :func:`values_of` reads."""
+    terms = [leaf_pb2.Term(values_json=one) for one in values]
+    return leaf_pb2.Fragment(terms=terms, selection=leaf_pb2.Selection(limit=limit))

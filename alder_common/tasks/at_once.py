@@ -22,7 +22,7 @@ _CALLER: Final = _Caller()
 
 def at_once[T](work: Coroutine[Any, Any, T]) -> T | None:
     """The result of ``work``, or None if it would wait. It must have no side effects until then."""
-    _CALLER.may_wait = False
+    before, _CALLER.may_wait = _CALLER.may_wait, False
     try:
         work.send(None)
     except StopIteration as done:
@@ -31,7 +31,7 @@ def at_once[T](work: Coroutine[Any, Any, T]) -> T | None:
     except _WouldWait:
         return None
     finally:
-        _CALLER.may_wait = True
+        _CALLER.may_wait = before
     work.close()
     return None
 

@@ -56,7 +56,8 @@ class Activity:
         A fragment that has input tables, key filters, group keys or a join is not remembered.
         """
         fragment, joined = request.fragment, request.HasField("joined")
-        if not (fragment.inputs or fragment.key_filters or request.groups.keys or joined):
+        is_special = fragment.inputs or fragment.key_filters or request.groups.keys or joined
+        if not (is_special or request.HasField("lookup")):
             self._fragments[request.collection_id].append(fragment)
 
     def fragments(self, collection_id: int) -> Sequence[leaf_pb2.Fragment]:

@@ -27,17 +27,21 @@ def fingerprint_of(schema: Schema) -> int:
     return found[1]
 
 
+def cut_of(request: leaf_pb2.FragmentRequest, views: Sequence[ShardView]) -> PositionVector:
+    """The cut at which a request reads these snapshots. Raises the error :func:`outdated`."""
+    if [fingerprint_of(one.schema) for one in views] != request.assumed.schemas:
+        raise outdated(f"{request.collection} has fields that the plan does not know")
+    if request.assumed.reads_newest:
+        return cut([one.positions for one in views])
+    return PositionVector.from_proto(request.at)
+
+
 def resolve(
     request: leaf_pb2.FragmentRequest, views: Sequence[ShardView]
 ) -> tuple[leaf_pb2.FragmentRequest, PositionVector]:
-    """The plain request for these snapshots, and its cut. Raises the error :func:`outdated`."""
-    if [fingerprint_of(one.schema) for one in views] != request.assumed.schemas:
-        raise outdated(f"{request.collection} has fields that the plan does not know")
-    plain = leaf_pb2.FragmentRequest()
+    """The same request without assumptions, and its :func:`cut_of`."""
+    plain, at = leaf_pb2.FragmentRequest(), cut_of(request, views)
     plain.CopyFrom(request)
     plain.ClearField("assumed")
-    if not request.assumed.reads_newest:
-        return plain, PositionVector.from_proto(request.at)
-    newest = cut(one.positions for one in views)
-    plain.at.CopyFrom(newest.to_proto())
-    return plain, newest
+    plain.at.CopyFrom(at.to_proto())
+    return plain, at

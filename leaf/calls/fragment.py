@@ -18,6 +18,8 @@ from functools import partial, reduce
 from pathlib import Path
 from typing import Final
 
+import pyarrow as pa
+
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import level_of
@@ -43,7 +45,7 @@ from leaf.calls.own_changes import OwnChangesCalls, as_shards, join_scans
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
 from leaf.calls.result_cache import CachedResult, CachedTables
-from leaf.engine.duckdb_pool import BRIEF_BLOCKS, Cancellation, Engine
+from leaf.engine.duckdb_pool import BRIEF_BLOCKS, Cancellation, Engine, NeedsThread
 from leaf.kernels.runner import Kernels
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.node.open_shards import ShardKey
@@ -107,7 +109,7 @@ class FragmentCalls:
     def __post_init__(self) -> None:
         self._builds = InputBuilds(self.shards)
         self._runs = BriefRuns(self.workers, self.reads_on_loop)
-        self._lookups = Lookups(self.tools, self._spellings, BRIEF_BLOCKS * self.reads_on_loop)
+        self._lookups = Lookups(self.tools, self._spellings)
         self._tables = CachedTables(self.settings.cache_bytes // _TABLES_SHARE)
 
     async def close(self) -> None:
@@ -203,20 +205,61 @@ class FragmentCalls:
 
     def look_up(self, call: LookupCall) -> FragmentAnswer | None:
         """Implements :meth:`alder_common.interfaces.tiers.LeafClient.look_up`."""
-        started_s, keys = time.monotonic(), [(call.collection_id, one) for one in call.shards]
-        if self.readiness.is_closing or not self.readiness.are_ready(keys, call.cut):
-            return None
-        with self.shards.using(keys) as shards:
-            views = {key[1]: shards[key].view for key in sorted(shards)}
-            result = self._lookups.run(call, views) if len(views) == len(keys) else None
-        if result is None:
-            return None
+        started_s = time.monotonic()
+        with self._ready(call.collection_id, call.shards, call.cut) as views:
+            try:
+                result = views and self._lookups.run(call, views, self._brief())
+            except NeedsThread:
+                return None
+        return self._looked_up(call, result, started_s, fragment_answer) if result else None
+
+    async def _run_lookup[T](
+        self,
+        request: leaf_pb2.FragmentRequest,
+        timeout_s: float | None,
+        respond: Callable[[FragmentResult, float, int], T],
+    ) -> T:
+        """Serves a request that has only the id of its plan, the values and the cut."""
+        started_s, key, shards = time.monotonic(), request.collection_id, [*request.shards]
+        cut = PositionVector.from_proto(request.at)
+        with self._ready(key, shards, cut) as views:
+            if views and request.HasField("assumed"):
+                cut = assumed.cut_of(request, [views[one] for one in shards])
+            values, limit = values_of(request.lookup)
+            call = LookupCall(request.plan_id, key, [*views], cut, values, limit, False)
+            try:
+                result = views and self._lookups.run(call, views, self._brief())
+            except NeedsThread:
+                run = partial(self._lookups.run, call, views)
+                result = await in_turn(self.workers, run, timeout_s)
+        if not result:
+            return respond(FragmentResult(pa.table({}), ()), started_s, 0)
+        return self._looked_up(call, result, started_s, respond)
+
+    @contextmanager
+    def _ready(
+        self, collection_id: int, numbers: Sequence[int], cut: PositionVector | None
+    ) -> Iterator[Mapping[int, ShardView]]:
+        """The snapshots of some shards in order; none unless all can be read at the cut now."""
+        keys = [(collection_id, one) for one in sorted(numbers)]
+        is_ready = not self.readiness.is_closing and self.readiness.are_ready(keys, cut)
+        with self.shards.using(keys if is_ready else []) as shards:
+            yield {key[1]: shards[key].view for key in keys} if len(shards) == len(keys) else {}
+
+    def _brief(self) -> Cancellation:
+        return Cancellation(True, BRIEF_BLOCKS * self.reads_on_loop)
+
+    def _looked_up[T](
+        self,
+        call: LookupCall,
+        result: FragmentResult,
+        started_s: float,
+        respond: Callable[[FragmentResult, float, int], T],
+    ) -> T:
         took_s = time.monotonic() - started_s
-        self.activity.add_work(keys, took_s)
+        self.activity.add_work([(call.collection_id, one) for one in call.shards], took_s)
         LATENCIES.observe(Timed.FRAGMENT_TOTAL, took_s)
-        return fragment_answer(
-            result, started_s, self.readiness.commits_revision([call.collection_id])
-        )
+        return respond(result, started_s, self.readiness.commits_revision([call.collection_id]))
 
     async def answer(
         self,
@@ -257,6 +300,8 @@ class FragmentCalls:
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of :func:`run_fragment`.
         """
+        if request.HasField("lookup"):
+            return await self._run_lookup(request, timeout_s, respond)
         # If the query id is already set, an aggregator in this process logs the query.
         with (
             server_span("alder.fragment", request.traceparent, request.query_id) as span,
@@ -360,9 +405,6 @@ class FragmentCalls:
         if request.plan_id:
             views, key = dict(sorted(views.items())), request.collection_id
             call = LookupCall(request.plan_id, key, [*views], cut, *values_of(fragment), unfinished)
-            if result := self._lookups.run(call, views):
-                self.activity.add_work(shards, time.monotonic() - started_s)
-                return respond(result, started_s, revision)
         cached = None
         if request.HasField("own_changes"):
             views, cut = await self._with_own_changes(request.own_changes, own, views, timeout_s)

@@ -1,4 +1,4 @@
-"""Keeps the lookups of aggregators' plans, and runs them on the event loop for new values."""
+"""Keeps the lookups of aggregators' plans, and runs them for new values."""
 
 from collections.abc import Hashable, Mapping
 from operator import attrgetter, is_
@@ -8,7 +8,7 @@ from alder.errors import AlderError
 from alder_common.fragments.lookup_call import LookupCall
 from alder_common.lru import LruCache
 from alder_common.telemetry.metrics import Cache
-from leaf.engine.duckdb_pool import Cancellation, NeedsThread
+from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.lookup import Lookup
 from leaf.query.model import FragmentResult, FragmentTools
 from leaf.query.search import TooMany
@@ -29,10 +29,10 @@ class _Kept(NamedTuple):
 
 
 class Lookups:
-    """Use it on one event loop only. A run reads up to ``blocks_max`` blocks from the disk."""
+    """Thread-safe."""
 
-    def __init__(self, tools: FragmentTools, spellings: StoredSpellings, blocks_max: int) -> None:
-        self._tools, self._spellings, self._blocks_max = tools, spellings, blocks_max
+    def __init__(self, tools: FragmentTools, spellings: StoredSpellings) -> None:
+        self._tools, self._spellings = tools, spellings
         self._kept: LruCache[Hashable, _Kept] = LruCache(_LOOKUPS_MAX, Cache.LOOKUPS)
         self._left: LruCache[Hashable, None] = LruCache(_LOOKUPS_MAX)
         """The plans and values that are left to the operators, if a dashboard repeats them."""
@@ -45,8 +45,13 @@ class Lookups:
         if lookup.is_for_new_values:
             self._left.put(_key_of(call), None)
 
-    def run(self, call: LookupCall, views: Mapping[int, ShardView]) -> FragmentResult | None:
-        """The result; None if the whole fragment must run, which also reports any error."""
+    def run(
+        self, call: LookupCall, views: Mapping[int, ShardView], cancellation: Cancellation
+    ) -> FragmentResult | None:
+        """The result; None if the whole fragment must run, which also reports any error.
+
+        Raises NeedsThread.
+        """
         if (kept := self._kept.get((call.plan_id, *views))) is None:
             return None
         (lookup, segments), key = kept, _key_of(call)
@@ -61,9 +66,8 @@ class Lookups:
                 if segments != (*map(_SEGMENTS, views.values()),):
                     return None
                 self._spellings.check(views.values(), lookup.columns.bindings)
-            brief = Cancellation(True, self._blocks_max)
-            return lookup.run(views, call.cut, call.values, call.limit, self._tools, brief)
-        except (Unsupported, NeedsThread, AlderError, MemoryError) as refusal:
+            return lookup.run(views, call.cut, call.values, call.limit, self._tools, cancellation)
+        except (Unsupported, AlderError, MemoryError) as refusal:
             if isinstance(refusal, TooMany):
                 self._left.put(key, None)
             return None

@@ -120,7 +120,7 @@ class Lookup:
             Search(self._plan, values, enough, cancellation) as search,
         ):
             streams: list[Streams] = []
-            scans = []
+            scans: list[leaf_pb2.ShardScan] = []
             for number, view in views.items():
                 if scans and self._is_by_id:  # Each shard has its own row ids.
                     search.seek(_values_of(checks, view))

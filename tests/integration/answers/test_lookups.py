@@ -9,9 +9,12 @@ import volume
 from asked_shard import calls_of
 from listening_server import listening
 
+from aggregator.execution.unread_results import UnreadResults
 from aggregator.gather.scatter import Scatter
 from alder.client import Error
 from alder_server.serve.standalone import StandaloneSettings
+from leaf.calls.fragment import FragmentCalls
+from leaf.calls.lookups import Lookups
 from leaf.settings import LeafSettings
 
 NEWEST = "SELECT id, page FROM events WHERE u = ? ORDER BY n DESC, id LIMIT 3"
@@ -87,6 +90,48 @@ def test_later_runs_see_changes_of_rows_types_and_tables(server):
         admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")
         append(admin, events(range(15)))
         assert [ids_of(admin, "u1") for _ in range(2)] == [[11, 1]] * 2
+
+
+def test_later_runs_see_a_replaced_view(server):
+    with server.connect() as admin:
+        admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")
+        append(admin, events(range(30)))
+        for least, expected in ((10, [(11,), (21,)]), (20, [(21,)])):
+            admin.execute(f"CREATE OR REPLACE VIEW late AS FROM events WHERE n >= {least}")
+            for _ in range(4):
+                found = admin.execute("SELECT id FROM late WHERE u = ? ORDER BY id", ["u1"])
+                assert found.fetchall() == expected
+
+
+def test_a_large_result_of_a_prepared_query_comes_in_pieces(server, monkeypatch):
+    with server.connect() as admin:
+        admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")
+        append(admin, [*events(range(2_000)), {"id": -1, "u": "rare"}])
+        sql = f"SELECT '{'x' * 20_000}' AS long, id FROM events WHERE u = ?"
+        divided = calls_of(monkeypatch, UnreadResults, "pieces")
+        for user, count in [("rare", 1)] * 3 + [("u1", 200)]:
+            assert len(admin.execute(sql, [user]).fetchall()) == count
+        assert len(divided) == 1
+
+
+@pytest.mark.parametrize("shard_by", ["u", "id"])
+def test_a_remote_leaf_gets_only_the_values(server, monkeypatch, shard_by):
+    monkeypatch.setattr(Scatter, "shares_memory", lambda *_: False)
+    monkeypatch.setattr(Scatter, "stamp", lambda *_: None)
+    with server.connect() as admin:
+        admin.create_collection("events", shards=3, shard_by_path=shard_by)
+        append(admin, events(range(100)))
+        calls = calls_of(monkeypatch, FragmentCalls, "run")
+        for _ in range(2):
+            calls.clear()
+            for user in range(10):
+                assert ids_of(admin, f"u{user}") == [90 + user, 80 + user, 70 + user]
+        requests = [request for _, request, *_ in calls]
+        assert [one.HasField("fragment") for one in requests] == [False] * 10
+        assert max(one.ByteSize() for one in requests) < 250
+        # The leaf no longer has the lookup.
+        monkeypatch.setattr(Lookups, "run", lambda *_: None)
+        assert ids_of(admin, "u1") == [91, 81, 71]
 
 
 USERS = [f"u{number}" for number in range(12)]

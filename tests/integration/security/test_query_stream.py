@@ -11,6 +11,7 @@ import callers
 import pytest
 from waiting import eventually
 
+from aggregator.protection.admission import Gate
 from alder.client import Error, query_streams
 from alder.client.endpoint import Endpoint
 from alder.errors import Reason
@@ -156,3 +157,35 @@ def test_tenants_get_only_their_own_rows(site, opened):
             with pytest.raises(Error, match="events"):
                 first.execute(COUNT)
     assert opened.call_count == 2
+
+
+def test_a_prepared_query_takes_no_slot_but_keeps_all_checks(site, admin, monkeypatch):
+    token, sql = (
+        new_token(admin, concurrent_queries=1),
+        "SELECT tenant FROM events WHERE tenant = ?",
+    )
+    with site.connect(token.secret) as user, site.connect(token.secret) as other:
+
+        def run_prepared():
+            for _ in range(2):
+                user.execute(sql, ["b"]).fetchall()
+            with monkeypatch.context() as patch:
+                patch.setattr(Gate, "place", None)
+                assert user.execute(sql, ["a"]).fetchall() == [("a",)]
+
+        run_prepared()
+        with ThreadPoolExecutor(1) as thread:
+            slow = thread.submit(other.execute, SLOW)
+            eventually(admin.queries, "the slow query")
+            with fails(Reason.OVERLOADED, "quota concurrent_queries"):
+                user.execute(sql, ["a"])
+            admin.cancel(admin.queries()[0].query_id)
+            assert slow.exception().reason is Reason.CANCELLED
+        run_prepared()
+        jwt = callers.jwt_of("app", roles=["tenants"], tenant="a")
+        with site.connect(jwt) as tenant, fails(Reason.FORBIDDEN, "events"):
+            tenant.execute(sql, ["a"])
+        run_prepared()
+        admin.access.revoke(token.user, "query", on="events")
+        with fails(Reason.FORBIDDEN, "events"):
+            user.execute(sql, ["a"])
