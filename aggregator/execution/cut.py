@@ -28,7 +28,7 @@ from aggregator.execution.table_copies import check_in_copy, check_snapshot_load
 from aggregator.execution.whole_commits import WholeCommits, old_commit_warning
 from aggregator.execution.whole_cuts import LOG_DOWN_WARNING, CommitWaits, WholeCuts
 from aggregator.gather import decisions
-from aggregator.gather.coverage import leaf_of
+from aggregator.gather.coverage import STRICT, leaf_of
 from aggregator.gather.leaf_calls import gather
 from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.gather.routing import Route
@@ -37,7 +37,6 @@ from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.reads.plan import State
 from aggregator.statement.table_name import STORED, TIMESTAMP, TableName
 from alder.catalog.model import LOG_SOURCE, Collection
-from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.common_errors import forbidden, unavailable
 from alder.errors import AlderError, Reason
@@ -53,7 +52,6 @@ CATCH_UP_S_MAX: Final = 5.0
 LAG_S_MAX: Final = 1.0
 _CUTS_MAX: Final = 64
 _COMMIT_POLL_S: Final = 0.05
-_STRICT: Final = Policy()
 _HAS_COMMITS: Final = attrgetter("has_commits")
 
 
@@ -147,7 +145,7 @@ class CutSelector:
         is_asked = request.as_of or request.min_positions or request.min_lsn or run.writes_to
         if run.snapshot or OWN_CHANGES.get():
             return None
-        if is_asked or coverage.policy != _STRICT or coverage.failed or coverage.suspects:
+        if is_asked or coverage.policy is not STRICT or coverage.failed or coverage.suspects:
             return None
         stamps: list[object] = [*map(self.scatter.stamp, collections.values())]
         if any(map(_HAS_COMMITS, collections.values())):

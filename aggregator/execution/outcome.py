@@ -10,6 +10,7 @@ from typing import Final
 from aggregator.execution.model import Run
 from alder.common_errors import level_of
 from alder.errors import AlderError, Reason
+from alder.rpc.plan_classes import PlanClass
 from alder.v1 import query_pb2
 from alder_common.logs.queries import QUERY_ID
 from alder_common.rpc.caller import CALLER, IDENTITY
@@ -31,6 +32,10 @@ _OUTCOMES: Final = {
 
 A reason that is not listed gets the label `invalid`, which needs no alert.
 """
+_CLASSES: Final = {
+    None: ("none", Timed.ANSWER_NONE),
+    **{one: (one.label, Timed[f"ANSWER_{one.name}"]) for one in PlanClass},
+}
 
 
 @contextmanager
@@ -51,11 +56,11 @@ def observed(run: Run) -> Iterator[None]:
             outcome = _failed(run, error)
             raise
         finally:
-            plan_class = run.prepared.outline.plan_class.label if run.prepared else "none"
+            plan_class, timed = _CLASSES[run.prepared and run.prepared.outline.plan_class]
             metrics.ACTIVE_QUERIES.add(-1)
             metrics.QUERIES.add(1, outcome, plan_class)
             if outcome == ANSWERED:
-                LATENCIES.observe(Timed[f"ANSWER_{plan_class.upper()}"], _since(run.begun_s))
+                LATENCIES.observe(timed, _since(run.begun_s))
             if span is not None:
                 span.set_attributes(_attributes(run, outcome, plan_class))
 

@@ -514,7 +514,7 @@ class Queries:
 
 
 def _coverage_of(request: query_pb2.ExecuteRequest) -> Coverage:
-    return Coverage(Policy.from_proto(request.policy)) if request.HasField("policy") else Coverage()
+    return Coverage(Policy.from_proto(request.policy)) if request.policy.ByteSize() else Coverage()
 
 
 def _check_saved_query(run: Run, version: Version, plan: Plan) -> None:

@@ -54,7 +54,7 @@ from alder_common.fragments.switches import copy_switches
 from alder_common.logs.queries import TRACEPARENT
 from alder_common.lru import LruCache
 from alder_common.rpc.caller import IDENTITY
-from alder_common.tasks.at_once import will_wait
+from alder_common.tasks.at_once import count_waits, will_wait
 from alder_common.tasks.lanes import Workers
 from alder_common.telemetry.metrics import Cache
 
@@ -107,7 +107,7 @@ class PlanRunner:
         """Runs a plan without sending its fragment; None unless its leaves have kept that."""
         at, (read,), begin = prepared.at, prepared.outline.reads, time.monotonic()
         collection = at.matching(read, prepared.bound)
-        values, limit, direct = lookup.fill(prepared.bound.values)
+        (values, limit, direct), waits = lookup.fill(prepared.bound.values), count_waits()
         key, cut = collection.collection_id, at.positions[read.collection]
         bytes_max = self._settings.gathered_bytes_max
         bytes_max = min(bytes_max, memory_quota_bytes() or bytes_max)
@@ -141,12 +141,11 @@ class PlanRunner:
         if direct and not answer.pending and len(answer.leaves) == 1:
             end, types = direct
             result = finish_result(end, types, answer.rows, is_sorted_by_leaf(end, read, answer))
-        is_brief = result is not None and at.shares_memory
         if result is None:
             run.progress.stage = Stage.FINISHING
             result = await self._finished(run, prepared, (answer,))
         run.finish_us += since_us(begin) - waited_us
-        return Answered(prepared, (answer,), result, is_brief=is_brief)
+        return Answered(prepared, (answer,), result, is_brief=count_waits() == waits)
 
     async def _attempt(self, run: Run, prepared: Prepared, unfinished: bool) -> Answered:
         """Runs a plan. ``unfinished``: leaves may hand over rows instead of running fragments."""

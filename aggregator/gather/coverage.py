@@ -68,6 +68,9 @@ class LeafHangs(LeafError):
         super().__init__(error, collection, leaf, shards, answered=False)
 
 
+STRICT: Final = Policy()
+
+
 @dataclass(frozen=True, slots=True)
 class Missing:
     """A shard that is missing from the result, and the reason."""
@@ -81,7 +84,7 @@ class Missing:
 class Coverage:
     """The leaves and replicas that have failed during a query, accumulated over its attempts."""
 
-    policy: Policy = field(default_factory=Policy)
+    policy: Policy = STRICT
     suspects: set[str] = field(default_factory=set)
     failed: dict[int, dict[tuple[int, str], str]] = field(default_factory=dict)
     """The error of each excluded replica, by collection id and then by shard and leaf."""

@@ -6,7 +6,7 @@ Values are never inserted as SQL text, so no part of a value can be parsed as SQ
 import datetime
 import re
 from collections.abc import Collection, Mapping, Sequence, Set
-from typing import Final
+from typing import Final, NoReturn
 
 from aggregator.statement import memberships
 from alder.common_errors import invalid, over_limit
@@ -35,19 +35,21 @@ def literals(
     long.
     """
     values = by_name(parameters)
-    missing = in_order(names - values.keys())
-    if missing:
+    if values.keys() != names:
+        _refuse(names, values.keys())
+    return {name: _literal(parameter, zoned) for name, parameter in values.items()}
+
+
+def _refuse(names: Set[str], given: Set[str]) -> NoReturn:
+    if missing := in_order(names - given):
         raise invalid(
             f"the statement has {_count(len(names))}, but no value is given for "
             f"{', '.join('$' + name for name in missing)}"
         )
-    unused = in_order(values.keys() - names)
-    if unused:
-        raise invalid(
-            f"the statement has {_count(len(names))}, so the value given for "
-            f"{', '.join('$' + name for name in unused)} is not used"
-        )
-    return {name: _literal(parameter, zoned) for name, parameter in values.items()}
+    raise invalid(
+        f"the statement has {_count(len(names))}, so the value given for "
+        f"{', '.join('$' + name for name in in_order(given - names))} is not used"
+    )
 
 
 def in_order(names: Collection[str]) -> list[str]:

@@ -15,6 +15,7 @@ class _WouldWait(BaseException):
 
 class _Caller(threading.local):
     may_wait = True
+    waits = 0
 
 
 _CALLER: Final = _Caller()
@@ -40,3 +41,9 @@ def will_wait() -> None:
     """Ends work that runs :func:`at_once`. Call it before starting what the caller waits for."""
     if not _CALLER.may_wait:
         raise _WouldWait
+    _CALLER.waits += 1
+
+
+def count_waits() -> int:
+    """Equal before and after some work if that could have run at once."""
+    return _CALLER.waits
