@@ -60,8 +60,6 @@ async def finish(
     tables: Sequence[Input] = (),
 ) -> pa.Table:
     """Runs the last step of a plan over the tables gathered for it; see :func:`combine`."""
-    if (result := await evaluate(engine, plan, answers, tables)) is not None:
-        return result
     sql, inputs = _build_last_step(plan, answers, tables)
     return await combine(engine, workers, sql, inputs, plan.user_names, zone, False, plan.prepared)
 

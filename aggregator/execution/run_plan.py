@@ -11,7 +11,13 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input, StreamError, in_user_names
-from aggregator.execution.finish import combine, finish, finished_directly, is_sorted_by_leaf
+from aggregator.execution.finish import (
+    combine,
+    evaluate,
+    finish,
+    finished_directly,
+    is_sorted_by_leaf,
+)
 from aggregator.execution.model import (
     AggregatorSettings,
     Answered,
@@ -249,6 +255,8 @@ class PlanRunner:
         result: pa.Table = (
             finished_directly(plan, answers, prepared.at.shares_memory) if direct else None
         )
+        if result is None and direct:
+            result = await evaluate(self._engine, plan, answers, prepared.tables)
         if result is None:
             result = await finish(
                 self._engine, self._finishing, plan, answers, run.zone, prepared.tables

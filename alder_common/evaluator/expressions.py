@@ -287,6 +287,8 @@ def check_range(low: float, high: float, values: Values) -> Values:
 
 def _map_values(function: Callable[..., Any], *columns: Values) -> Values:
     """Applies a function whose result is NULL if any argument is."""
+    if not any(None in values for values in columns):
+        return _map_rows(function, *columns)
     return [None if None in row else function(*row) for row in zip(*columns, strict=True)]
 
 
