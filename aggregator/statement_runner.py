@@ -51,16 +51,12 @@ class StatementRunner:
         Its work is bounded and about that of a refusal, so it needs no execution slot.
         """
         request, queries = run.request, self.server.queries
-        is_special = request.session or request.as_of or request.min_positions or request.now_us
-        if (
-            is_special
-            or limit_s <= 0
-            or request.HasField("parts")
-            or request.HasField("saved_query")
-        ):
+        is_command = request.HasField("parts") or request.HasField("saved_query")
+        if is_command or request.session or request.as_of or request.now_us or limit_s <= 0:
             return None
         if (parsed := queries.brief_statement(run.sql)) is None:
             return None
+        self._resolve_tokens(run)
         with self.quotas.enforced(limit_s), _owned(run, exempt=not parsed.tables):
             answered = queries.answer_at_once(run)
         if answered is None:
@@ -77,10 +73,7 @@ class StatementRunner:
         request = run.request
         check_size(run.sql)
         run.now_us = _fixed_now_us(request)
-        if request.as_of or request.min_positions:
-            snapshot, now_us = self.server.follower.snapshot, self.server.queries.wall_clock_us()
-            if cut := resolve_tokens(request, snapshot, query.user, now_us):
-                run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
+        self._resolve_tokens(run)
         plain = self.quick_inserts.recognize(request)
         command = self._checked(plain.command) if plain else self._command(request)
         free = self._bypasses_admission(request.sql, command)
@@ -130,6 +123,12 @@ class StatementRunner:
                         return await place.run(describe)
             except TimeoutError as error:
                 raise _deadline_error() from error
+
+    def _resolve_tokens(self, run: Run) -> None:
+        if run.request.as_of or run.request.min_positions:
+            snapshot, now_us = self.server.follower.snapshot, self.server.queries.wall_clock_us()
+            if cut := resolve_tokens(run.request, snapshot, IDENTITY.get().user, now_us):
+                run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
 
     def _command(self, request: query_pb2.ExecuteRequest) -> Command | None:
         """The request's command; None for a SELECT. Raises AlderError: SYNTAX, FORBIDDEN."""

@@ -89,6 +89,8 @@ class CutSelector:
         names, stamps = tuple(collections), self._stamps(run, collections)
         known = None if stamps is None else self._newest.get(names)
         found, inserts = known[2] if known and known[0] == stamps else None, self.inserts.stamp()
+        if found and run.request.min_positions and not _has_reached(found, run.request):
+            found = None
         if not (known and found and known[1] == inserts):
             inserted = {name: self.inserts.position(one) for name, one in collections.items()}
             found = None if found and _unindexed(found.positions, inserted) else found
@@ -142,7 +144,7 @@ class CutSelector:
     def _stamps(self, run: Run, collections: Mapping[str, Collection]) -> list[object] | None:
         """All that the cut depends on, if that is the newest one and needs no call to be known."""
         request, coverage = run.request, run.coverage
-        is_asked = request.as_of or request.min_positions or request.min_lsn or run.writes_to
+        is_asked = request.as_of or request.min_lsn or run.writes_to
         if run.snapshot or OWN_CHANGES.get():
             return None
         if is_asked or coverage.policy is not STRICT or coverage.failed or coverage.suspects:
@@ -464,6 +466,13 @@ def _unindexed(
 ) -> tuple[str, ...]:
     """The tables whose positions lack rows of an acknowledged INSERT."""
     return tuple(name for name, at in inserted.items() if not positions[name].reaches(at))
+
+
+def _has_reached(at: Cut, request: query_pb2.ExecuteRequest) -> bool:
+    wanted = _min_positions(request, at.collections, {})
+    return all(
+        at.positions[n].reaches(wanted[one.collection_id]) for n, one in at.collections.items()
+    )
 
 
 def _min_positions(

@@ -92,6 +92,19 @@ def test_later_runs_see_changes_of_rows_types_and_tables(server):
         assert [ids_of(admin, "u1") for _ in range(2)] == [[11, 1]] * 2
 
 
+def test_a_prepared_query_waits_only_for_positions_that_its_cut_lacks(server, monkeypatch):
+    with server.connect() as admin:
+        admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")
+        for newest in range(1, 200, 10):
+            token = admin.append("events", events([newest]))
+            for _ in range(3):
+                assert admin.execute(NEWEST, ["u1"], min_positions=token).fetchone()[0] == newest
+        states = calls_of(monkeypatch, Scatter, "state")
+        for _ in range(20):
+            admin.execute(NEWEST, ["u1"], min_positions=token).fetchall()
+        assert len(states) < 10  # The leaf's clock may advance meanwhile.
+
+
 def test_later_runs_see_a_replaced_view(server):
     with server.connect() as admin:
         admin.execute("CREATE TABLE events (id bigint PRIMARY KEY)")
