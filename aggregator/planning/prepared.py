@@ -13,7 +13,7 @@ from aggregator.statement.views import Views
 from alder_common.lru import LruCache
 from alder_common.telemetry.metrics import Cache, count_lookup
 
-ENTRIES_MAX: Final = 512
+ENTRIES_MAX: Final = 768
 """For all shapes, plans and rewritten statements together. A large one counts as several."""
 _OWN_ENTRIES_MAX: Final = ENTRIES_MAX // 4
 """A shape that needs a plan for each value leaves room for the others."""

@@ -59,7 +59,7 @@ A plan holds several copies of the values.
 """
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
-_DISTRIBUTIONS: Final[LruCache[Hashable, tuple[Collection, Distribution]]] = LruCache(1 << 10)
+_DISTRIBUTIONS: Final[LruCache[Hashable, tuple[Collection, Distribution]]] = LruCache(1 << 14)
 
 
 @dataclass(frozen=True, slots=True)
@@ -417,7 +417,7 @@ def _distribution_of(name: str, collection: Collection) -> Distribution:
     """Cached by the collection's ``id()``, so that a query for one key visits no shard."""
     if (found := _DISTRIBUTIONS.get((name, id(collection)))) is None:
         found = collection, _distribution(name, collection)
-        _DISTRIBUTIONS.put((name, id(collection)), found)
+        _DISTRIBUTIONS.put((name, id(collection)), found, 16 + len(collection.shards))
     return found[1]
 
 

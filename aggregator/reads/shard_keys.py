@@ -40,7 +40,7 @@ _LONG_INTEGER: Final = sql_types.LONG_INTEGER.lower()
 _UNUSUAL: Final = re.compile(r"\s*[\[{]|\s*[-+]?(0[xXbB][\da-fA-F_]+|[\d.]+_[\d._]+)\s*\Z")
 """Strings that may equal an object, a list, or a number that they don't look like."""
 _SLOT_END: Final = attrgetter("slot_end")
-_NARROWED: Final[LruCache[tuple[int, ...], tuple[Collection, Collection]]] = LruCache(1 << 10)
+_NARROWED: Final[LruCache[tuple[int, ...], tuple[Collection, Collection]]] = LruCache(1 << 14)
 """By the ``id()`` of a collection, which the entry keeps from being reused, and some shards."""
 
 
@@ -95,7 +95,7 @@ def with_slots(collection: Collection, slots: Slots) -> Collection:
         return collection
     if (found := _NARROWED.get(key := (id(collection), *kept))) is None:
         found = collection, replace(collection, shards=tuple(shards[at] for at in kept or [0]))
-        _NARROWED.put(key, found)
+        _NARROWED.put(key, found, 16 + len(shards))
     return found[1]
 
 
