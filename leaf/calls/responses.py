@@ -113,7 +113,7 @@ def _trailer(
         elapsed_us=round((time.monotonic() - started_s) * 1e6),
         joined=result.joined,
         commits_revision=commits_revision,
-        is_lookup=result.lookup is not None,
+        is_lookup=result.lookup is not None and not result.projection,
     )
     if result.omitted is not None:
         trailer.groups_left_out = True
