@@ -58,7 +58,7 @@ class Step(NamedTuple):
 class Column(NamedTuple):
     """The values in a register, or only those at the positions in the register ``index``.
 
-    A constant has one value for all rows. ``is_input``: its values are those of an input table.
+    A constant has one value for all rows. ``is_input``: it is read directly from an input table.
     """
 
     kind: pa.DataType
@@ -152,7 +152,7 @@ class Rows:
                     choice = [self.condition(branch.condition), value, result]
                     result = self._apply(_map_rows, _choose, result.kind, choice)
                 return result
-            case Operator():
+            case Operator() if node.operands:
                 return self._compile_operator(node)
         return self._compile_call(node)
 

@@ -174,7 +174,7 @@ def _compile_query(query: Query, tables: _Tables) -> Rows:
         rows = _add_window(rows, window)
     rows = _sort(_filter(rows, query.qualify), orders)
     # Computing the items before the limit meets every error that DuckDB could report.
-    columns = [*map(rows.compile, items)]
+    columns = [rows.compile(item)._replace(is_input=False) for item in items]
     columns = [Column(one.kind, rows.read(one)) if one.is_constant else one for one in columns]
     result = replace(rows, columns=dict(zip(map(tree.column, names), columns, strict=True)))
     if query.distinct is not None:

@@ -2,13 +2,23 @@
 
 import asyncio
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import duckdb
 import member_model
 import pyarrow as pa
 from aggregator_model import NOW_US, LeafModel, ShardModel, flattened
 
-from aggregator.engine.engine import Engine, EngineSettings, Input, Pending, run, translated
+from aggregator.engine.engine import (
+    Engine,
+    EngineSettings,
+    Input,
+    Pending,
+    build_small_statement,
+    run,
+    translated,
+)
+from aggregator.engine.tables import with_tables
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.shape_plans import Missing, ShapePlans, Tables
 from aggregator.planning.statement_cache import StatementCache
@@ -20,11 +30,13 @@ from alder.catalog.definitions import Version
 from alder.catalog.field_types import arrow_type, column_name
 from alder.catalog.model import Collection, Shard
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
+from alder.errors import AlderError
 from alder.sql import duckdb_engine
 from alder.v1 import query_pb2
 from alder_common.catalog.slots import split_evenly
 from alder_common.fragments.derived_columns import Derivation, derived_column
 from equivalence.data import COLUMNS, sql_type
+from equivalence.results import same_rows
 from equivalence.statements import VIEWS
 from leaf.engine.projection import engine_names, projection
 from leaf.snapshot.selection import COUNTING_COLUMN
@@ -166,7 +178,26 @@ class Alder:
                 inputs = [_gathered(session.cursor, read, store) for read in plan.reads]
             except duckdb.Error as error:
                 raise translated(error, plan.user_names, self._engine.settings) from error
-            return run(self._engine, session, plan.sql, inputs, plan.user_names)
+            small = build_small_statement(plan.sql, inputs, plan.prepared)
+            evaluated = small and self._evaluate(small)
+            try:
+                result = run(self._engine, session, plan.sql, inputs, plan.user_names)
+            except AlderError:
+                assert evaluated is None, "the evaluator has missed an error"
+                raise
+        if evaluated is not None:
+            assert evaluated.schema.equals(result.schema, check_metadata=True), "evaluator's types"
+            assert same_rows(_rows_of(evaluated), _rows_of(result), False), "evaluator's rows"
+        return result
+
+    def _evaluate(self, small):
+        """The result without DuckDB, if any. A PIVOT calls it while the runner's loop is busy."""
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(asyncio.run, self._engine.evaluator.run(small)).result()
+
+
+def _rows_of(table):
+    return list(zip(*(column.to_pylist() for column in table.columns), strict=True))
 
 
 def _gathered(cursor, read, store):
@@ -177,7 +208,8 @@ def _gathered(cursor, read, store):
     parts = []
     for fragment in fragments:
         cursor.register("stored", fragment.rows)
-        parts.append(cursor.sql(fragment.query("stored")).to_arrow_table())
+        sql = with_tables(fragment.sql, {"rows": f"SELECT {fragment.projection} FROM stored"})
+        parts.append(cursor.sql(sql).to_arrow_table())
     rows = pa.concat_tables(parts)
     if read.distinct_column:
         count = len(rows[read.distinct_column].unique().drop_null())

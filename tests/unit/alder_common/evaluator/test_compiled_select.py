@@ -248,6 +248,8 @@ def test_generated_statements_equal_duckdb(seed):
         ("lower(x)::JSON", "no document"),
         ("x::TIMESTAMPTZ", "2024-03-01"),
         ("random() + x", 1),
+        ("ARRAY[]", 1),
+        ("x[:]", "a"),
     ],
 )
 def test_doubtful_values_are_left_to_duckdb(expression, value):
@@ -265,13 +267,14 @@ def test_doubtful_values_are_left_to_duckdb(expression, value):
         "SELECT x FROM a LIMIT -1",
         "SELECT x FROM a l JOIN a r ON l.x = r.x",
         "SELECT row_number() AS z FROM a",
+        "SELECT s::JSON AS z FROM (SELECT s FROM a)",
     ],
 )
 def test_invalid_statements_are_left_to_duckdb(sql):
-    table = pa.table({"x": [1], "y": [2]})
+    table = pa.table({"x": [1], "y": [2], "s": ["no document"]})
     assert evaluate(sql, {"a": table}) is None
     with duckdb_engine.connect() as reference, pytest.raises(duckdb.Error):
-        reference.register("a", table).execute(sql)
+        reference.register("a", table).execute(sql).fetchall()
 
 
 def test_an_alias_that_hides_a_column_is_left_to_duckdb():
