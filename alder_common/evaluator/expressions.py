@@ -56,14 +56,14 @@ class Step(NamedTuple):
 
 
 class Column(NamedTuple):
-    """The values in a register, or only those at the positions in the register ``index``.
+    """The values in a register, or only those at the positions in the register ``selection``.
 
     A constant has one value for all rows. ``is_input``: it is read directly from an input table.
     """
 
     kind: pa.DataType
     register: int
-    index: int | None = None
+    selection: int | None = None
     is_constant: bool = False
     is_input: bool = False
 
@@ -101,21 +101,20 @@ class Rows:
 
     def take(self, index: int) -> Rows:
         """The rows at the positions in a register. A column is copied only when it is read."""
-        columns = {
-            key: column._replace(
-                index=index if column.index is None else self.steps.add(take, column.index, index)
-            )
-            for key, column in self.columns.items()
-        }
+        columns = {}
+        for key, column in self.columns.items():
+            earlier = column.selection
+            selection = index if earlier is None else self.steps.add(take, earlier, index)
+            columns[key] = column._replace(selection=selection)
         return Rows(self.steps, self.steps.add(number_rows, index), columns)
 
     def read(self, column: Column) -> int:
         """The register that has a column's value for each row."""
         if column.is_constant:
             return self.steps.add(_repeat, column.register, self.positions)
-        if column.index is None:
+        if column.selection is None:
             return column.register
-        return self.steps.add(take, column.register, column.index)
+        return self.steps.add(take, column.register, column.selection)
 
     def compile(self, node: Expression) -> Column:
         """Adds the steps that compute an expression."""
