@@ -52,7 +52,7 @@ def _bitcode_path(source: ModuleType) -> Path:
 
 
 def _portable_module(source: ModuleType) -> Any:
-    """All loops, for any processor. A pointer of the type "pages" points to pointers to bytes."""
+    """All loops, for any processor."""
     import numba  # It takes most of a second, and is often not needed.
     from numba.extending import register_jitable
 
@@ -65,10 +65,9 @@ def _portable_module(source: ModuleType) -> Any:
     module = llvm.parse_assembly("")
     for helper in source.HELPERS:
         register_jitable(error_model="numpy")(helper)
-    elements = vars(numba) | {"pages": numba.types.CPointer(numba.uint8)}
     for loop, signatures in source.POINTER_TYPES.items():
         for names in signatures:
-            types = [numba.types.CPointer(elements[name]) for name in names]
+            types = [numba.types.CPointer(getattr(numba, name)) for name in names]
             integers = [numba.int64] * (loop.__code__.co_argcount - len(types))
             compiled = numba.cfunc(numba.int64(*types, *integers), error_model="numpy")(loop)
             own = llvm.parse_assembly(compiled.inspect_llvm())

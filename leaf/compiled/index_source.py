@@ -31,7 +31,9 @@ from leaf.compiled.page_source import (
 from leaf.compiled.value_source import (
     INDEX,
     INDEX_DETAIL,
+    PAGED,
     ROWS,
+    TERMS_PER_PAGE,
     block_of,
     fail,
     little_endian,
@@ -48,10 +50,9 @@ _HASH_PAGE, _SORTED_TOP, _SORTED_PAGE, _POSTINGS, TERM_BITS = (
 )
 """The kinds of block, as in :mod:`leaf.format.segment_meta`."""
 _POSTINGS_PER_PAGE: Final = 8192
-_TERMS_PER_PAGE: Final = 4096
 _SORTED_HEAD_BYTES: Final = 13
 _STRIDE: Final = 64
-_PAGED, _OF_STRINGS, _OF_INTEGERS = b"psi"
+_OF_STRINGS, _OF_INTEGERS = b"si"
 
 
 def _search(
@@ -110,7 +111,7 @@ def find_term(
     address, size = block_of(run, cursor, np.int64(DICTIONARY))
     top_address, top_size = block_of(run, cursor, np.int64(COUNTS))
     own_address, own_size = top_address, top_size
-    if size > 0 and bytes_at(address, size)[0] == _PAGED:
+    if size > 0 and bytes_at(address, size)[0] == PAGED:
         below, equal, _ = _search(address, size, five, sought, text, value)
         if equal >= 0:
             block = max(below + equal, np.int64(1))
@@ -135,7 +136,7 @@ def find_term(
         begin += range_sum(top, five, totals, np.int64(top[4]), zero, block - 1)
     dense = max(1024, run[cursor + ROWS] + 31 >> 5)
     if count >= dense:
-        bitmap = (block - 1) * _TERMS_PER_PAGE + term if block else zero
+        bitmap = (block - 1) * TERMS_PER_PAGE + term if block else zero
         for other in range(0 if block else term):
             bitmap += range_sum(data, five, terms, width, other, other + 1) >= dense
     return count, begin, bitmap

@@ -3,16 +3,12 @@
 from array import array
 from collections.abc import Callable, Iterable
 from ctypes import addressof, c_char
-from itertools import repeat
-from operator import add
 from typing import Any, Final
 
 from numpy import ndarray
 
 from leaf.compiled.library import LIBRARY
 
-_OFFSETS: Final = repeat(bytes.__basicsize__ - 1)  # From an object's id to its data, in CPython.
-_SIZE: Final = bytes.__len__  # It refuses other types, whose data is elsewhere.
 _ZERO: Final = array("q", [0])
 
 
@@ -34,19 +30,11 @@ def run(loop: Callable[..., int], *arguments: Any) -> int:
     """Runs a loop without the interpreter's lock. Raises Malformed.
 
     Arrays must be contiguous and of the loop's types, and those other than numpy's must not be
-    empty. A list of blocks is passed as ``pages`` and ``sizes``.
+    empty.
     """
-    kept = []
     passed: list[object] = []
     for one in arguments:
-        if type(one) is list:
-            kept.append(
-                both := array(
-                    "q", [*map(add, map(id, one), _OFFSETS, strict=False), *map(_SIZE, one)]
-                )
-            )
-            passed += both.buffer_info()[0], both.buffer_info()[0] + 8 * len(one)
-        elif type(one) is array:
+        if type(one) is array:
             passed.append(one.buffer_info()[0])
         elif type(one) is ndarray and not (one.size and one.flags.writeable):
             passed.append(one.ctypes.data)

@@ -1,11 +1,9 @@
 """The loops that read values from stored pages (:mod:`leaf.format`).
 
-They follow the rules of :mod:`leaf.compiled.source`. ``pages`` points to decompressed blocks, and
-``sizes`` has their lengths; an empty block stands for one that is not stored. A loop returns -1 for
-a block that is malformed.
+They follow the rules of :mod:`leaf.compiled.source`. A loop returns -1 for a malformed block.
 
-A *position* is the number of a segment, shifted by ROW_BITS, plus a row of it. An *address* is the
-number of a segment's column, shifted by BLOCK_BITS, plus the kind and the number of a block.
+A *position* is the index of a part, shifted by ROW_BITS, plus a row of it. The *address* of a block
+in its column is its kind, shifted by PAGE_BITS, plus its number.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,13 +18,9 @@ ROW_BITS: Final = 32
 ROW_MASK: Final = (1 << ROW_BITS) - 1
 PAGE_BITS: Final = 26
 BLOCK_BITS: Final = PAGE_BITS + 4
-NO_BLOCK: Final = 15 << PAGE_BITS
 DICTIONARY: Final = 1 << PAGE_BITS
 COUNTS: Final = 2 << PAGE_BITS
 
-FACTS: Final = 4
-"""The facts of a column: its form, the rows of a page and of the segment, and those of a page of
-its dictionary, or 0 if that is one block."""
 ABSENT, INTEGERS, FLOATS, BOOLEANS, CODES, STRINGS = range(6)
 
 
@@ -91,15 +85,6 @@ def page_header(data: Pointer, size: Number, at: Number) -> tuple[Number, Number
         return rows, np.int64(0) if data[at] else rows, at + 5
     begin = at + 5 + (rows + 7 >> 3)
     return rows, ones(data, at + 5, rows) if begin <= size else np.int64(-1), begin
-
-
-def _rank(data: Pointer, at: Number, row: Number) -> Number:
-    """The index of a row's value among those of a page; -1 for NULL."""
-    if data[at] == 0:
-        return row
-    if data[at] == 1 and data[at + 5 + (row >> 3)] >> (row & 7) & 1:
-        return ones(data, at + 5, row)
-    return np.int64(-1)
 
 
 def are_integers(data: Pointer, size: Number, at: Number, count: Number) -> Number:
@@ -175,193 +160,6 @@ def string_at(
             text[begin + byte] = data[shared]
             shared += 1
     return length, total
-
-
-def locate(
-    addresses: Pointer,
-    ends: Pointer,
-    places: Pointer,
-    facts: Pointer,
-    positions: Pointer,
-    codes: Pointer,
-    valid: Pointer,
-    count: int,
-    segments: int,
-    first: int,
-    columns: int,
-    for_strings: int,
-) -> int:
-    """Finds the block of each row in each column from ``first`` on, and the row's index there.
-
-    Neighbouring values in one block are a run. Notes each run's address and end, and counts them.
-    ``for_strings``: finds the strings of ``codes``, and those that have no code; else all others.
-    """
-    runs = 0
-    for column in range(first, columns):
-        for at in range(count):
-            cell, row = column * count + at, positions[at] & ROW_MASK
-            if not 0 <= positions[at] >> ROW_BITS < segments:
-                return -1
-            own = column * segments + (positions[at] >> ROW_BITS)
-            form, size = facts[own * FACTS], facts[own * FACTS + 3]
-            block, place = NO_BLOCK, -1
-            if for_strings and form == CODES and valid[cell]:
-                if not 0 <= codes[cell] < 1 << PAGE_BITS:
-                    return -1
-                block = DICTIONARY + (1 + codes[cell] // size if size else 0)
-                place = codes[cell] % size if size else codes[cell]
-            elif form != ABSENT and (form == STRINGS) == (for_strings != 0):
-                if row >= facts[own * FACTS + 2]:
-                    return -1
-                block, place = row // facts[own * FACTS + 1], row % facts[own * FACTS + 1]
-            places[cell] = place
-            if not runs or (place >= 0 and addresses[runs - 1] != own << BLOCK_BITS | block):
-                addresses[runs] = own << BLOCK_BITS | block
-                runs += 1
-            ends[runs - 1] = cell + 1
-    return runs
-
-
-def pick_numbers(
-    values: Pointer,
-    floats: Pointer,
-    valid: Pointer,
-    pages: Pointer,
-    sizes: Pointer,
-    addresses: Pointer,
-    ends: Pointer,
-    places: Pointer,
-    facts: Pointer,
-    runs: int,
-) -> int:
-    """Reads the numbers that :func:`locate` has found. ``floats`` is the memory of ``values``."""
-    begin = 0
-    for run in range(runs):
-        data, size, form = pages[run], sizes[run], facts[(addresses[run] >> BLOCK_BITS) * FACTS]
-        rows, count, at = page_header(data, size, np.int64(0))
-        scale, last, total = 0.0, np.int64(0), np.int64(0)
-        if form == FLOATS and count > 0 and size > at and size != at + 8 * count:
-            scale, at = decimal_scale(data[at]), at + 1
-        if form == BOOLEANS:
-            fits = size == at + (count + 7 >> 3)
-        elif form == FLOATS and not scale:
-            fits = size == at + 8 * count
-        else:
-            fits = are_integers(data, size, at, count)
-        if size and count and (count < 0 or not fits):
-            return -1
-        for cell in range(begin, ends[run]):
-            if size and places[cell] >= rows:
-                return -1
-            index = _rank(data, np.int64(0), places[cell]) if size and places[cell] >= 0 else -1
-            valid[cell] = index >= 0
-            if index < 0:
-                values[cell] = 0
-            elif form == BOOLEANS:
-                values[cell] = data[at + (index >> 3)] >> (index & 7) & 1
-            elif form == FLOATS and not scale:
-                values[cell] = range_sum(data, at, count, np.int64(8), index, index + 1)
-            else:
-                value, total = integer_at(data, at, count, index, last, total)
-                values[cell], last = value, np.int64(index)
-                if scale:
-                    floats[cell] = value / scale
-        begin = ends[run]
-    return 0
-
-
-def pick_strings(
-    text: Pointer,
-    offsets: Pointer,
-    valid: Pointer,
-    pages: Pointer,
-    sizes: Pointer,
-    addresses: Pointer,
-    ends: Pointer,
-    places: Pointer,
-    first: int,
-    runs: int,
-    room: int,
-) -> int:
-    """Copies the strings that :func:`locate` has found, from value ``first`` on.
-
-    Returns their size. If that is more than ``room``, the text is incomplete.
-    """
-    begin, used = first, np.int64(0)
-    offsets[0] = 0
-    for run in range(runs):
-        data, size = pages[run], sizes[run]
-        start = addresses[run] >> PAGE_BITS & 1  # The block of a dictionary begins with its type.
-        rows, count, at = page_header(data, size, start)
-        last, total = np.int64(0), np.int64(0)
-        for cell in range(begin, ends[run]):
-            is_stored = size > 0 and places[cell] >= 0
-            if is_stored and (count < 0 or places[cell] >= rows):
-                return -1
-            index = _rank(data, start, places[cell]) if is_stored else np.int64(-1)
-            valid[cell] = index >= 0
-            if index >= 0:
-                length, total = string_at(
-                    text, used, room, data, size, at, count, index, last, total
-                )
-                if length < 0:
-                    return -1
-                used, last = used + length, index
-            offsets[cell - first + 1] = min(used, room)
-        begin = ends[run]
-    return int(used)
-
-
-def open_lists(
-    offsets: Pointer,
-    valid: Pointer,
-    starts: Pointer,
-    element_ends: Pointer,
-    elements: Pointer,
-    pages: Pointer,
-    sizes: Pointer,
-    ends: Pointer,
-    places: Pointer,
-    runs: int,
-    room: int,
-    head: int,
-) -> int:
-    """Counts the elements of the lists that :func:`locate` has found, and notes ``room`` indexes.
-
-    Each run's indexes count from its entry in ``starts``. That is replaced by where the page of its
-    elements begins, according to the ``head`` bytes before the lengths, if there are such bytes.
-    """
-    begin, used = 0, np.int64(0)
-    for run in range(runs):
-        data, size, base = pages[run], sizes[run], starts[run]
-        rows, count, at = page_header(data, size, np.int64(0))
-        starts[run] = at + 4 + big_endian(data, at, 4) if head and size >= at + 4 else size
-        at, last, first, total = at + head, np.int64(0), np.int64(0), np.int64(0)
-        is_whole = count > 0 and starts[run] <= size and are_integers(data, starts[run], at, count)
-        for cell in range(begin, ends[run]):
-            is_stored = size > 0 and count != 0 and places[cell] >= 0
-            if is_stored and (not is_whole or places[cell] >= rows):
-                return -1
-            index = _rank(data, np.int64(0), places[cell]) if is_stored else np.int64(-1)
-            valid[cell] = index >= 0
-            if index >= 0:
-                if data[at]:  # The lengths are stored as deltas.
-                    first, total, last = np.int64(0), np.int64(0), np.int64(0)
-                    for before in range(index):
-                        length, total = integer_at(data, at, count, before, last, total)
-                        first, last = first + length, np.int64(before)
-                else:
-                    first += big_endian(data, at + 1, 8) * (index - last)
-                    first += range_sum(data, at + 18, count, np.int64(data[at + 17]), last, index)
-                length, total = integer_at(data, at, count, index, last, total)
-                if first < 0 or not 0 <= length <= 1 << PAGE_BITS:
-                    return -1
-                for element in range(min(length, room - used)):
-                    elements[used + element] = base + first + element
-                used, last = used + length, index
-            offsets[cell + 1] = min(used, room)
-        begin, element_ends[run] = ends[run], used
-    return int(used)
 
 
 def _all_integers(numbers: Pointer, data: Pointer, at: Number, count: Number) -> None:
@@ -475,19 +273,12 @@ def decode_numbers(
 
 
 HELPERS: Final = (
-    *(big_endian, bit_count, ones, _word_sum, range_sum, page_header, _rank),
+    *(big_endian, bit_count, ones, _word_sum, range_sum, page_header),
     *(are_integers, integer_at, string_at),
     *(decimal_scale, _all_integers, _from_planes),
 )
 """The functions that loops call."""
-PAGES: Final = "pages"
-"""In place of an element type: a pointer to bytes."""
-BLOCKS: Final = (PAGES, "int64")
 POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {
-    locate: (*["int64"] * 6, "uint8"),
-    pick_numbers: ("int64", "float64", "uint8", *BLOCKS, *["int64"] * 4),
-    pick_strings: ("uint8", "int32", "uint8", *BLOCKS, *["int64"] * 3),
-    open_lists: ("int32", "uint8", *["int64"] * 3, *BLOCKS, "int64", "int64"),
     decode_numbers: (
         *("int64", "int32", "int16", "int8", "uint8"),
         *("int64", "float64", "uint8", "int64", "int64"),

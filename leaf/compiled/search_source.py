@@ -23,6 +23,7 @@ from leaf.compiled.index_source import (
 )
 from leaf.compiled.page_source import ABSENT, PAGE_BITS, ROW_BITS, Number, Pointer
 from leaf.compiled.value_source import (
+    CURSOR,
     CURSOR_WORDS,
     FORM,
     HIDDEN,
@@ -52,8 +53,8 @@ from leaf.compiled.value_source import (
     text_of,
 )
 
-ORDER_CURSOR: Final = RUN_WORDS + 24
-_WORDS: Final = range(RUN_WORDS, ORDER_CURSOR)
+FIRST_CHECK: Final = RUN_WORDS + 24
+_WORDS: Final = range(RUN_WORDS, FIRST_CHECK)
 CHECKS, ORDER, DESCENDING, IS_ONLY_ORDER, LIMIT, COUNTS_ONLY, ROOM, BUFFERS = _WORDS[:8]
 NEXT, END, WAVE, TRIED, HIDDEN_ROWS, ROWS_LEFT, WORK, FOUND, _SORTED, WORST = _WORDS[8:18]
 HAS_TIES, COUNTED, CANDIDATES, SCANNED, PARTS_WITH_ROWS, ESTIMATE = _WORDS[18:]
@@ -66,7 +67,6 @@ ascend, also for ``DESCENDING``, and none after ``WORST`` can be among the first
 """
 BUFFERS_COUNT: Final = 4
 POSITIONS, _KEYS, _ROWS, _OTHER = range(BUFFERS_COUNT)
-FIRST_CHECK: Final = ORDER_CURSOR + CURSOR_WORDS
 CHECK_WORDS: Final = CURSOR_WORDS + 11
 _OWN: Final = range(CURSOR_WORDS, CHECK_WORDS)
 CHECKED, SIGNS, IS_EQUALITY, IS_PREFIX, IN_LIST, SOUGHT, SOUGHT_TEXT, SOUGHT_COUNT = _OWN[:8]
@@ -335,7 +335,7 @@ def _checked(run: Pointer, check: Number, rows: Pointer, count: Number, reads: A
 
 def _key_bounds(run: Pointer, row: Number) -> tuple[Number, Number]:
     """The best and the worst sort key in the zone of a row."""
-    kinds, low, high = _zone(run, np.int64(ORDER_CURSOR), row)
+    kinds, low, high = _zone(run, np.int64(CURSOR), row)
     best, worst = (~high, ~low) if run[DESCENDING] else (low, high)
     return best, np.int64(KEY_MAX) if kinds & NULL else worst
 
@@ -349,7 +349,7 @@ def _worst_needed(run: Pointer, rows: Pointer, count: Number) -> Number:
             if zones == run[ROOM] >> 1:
                 break
             keys[zones], sizes[zones] = _key_bounds(run, rows[at])[1], 0
-            zones, end = zones + 1, _zone_end(run, np.int64(ORDER_CURSOR), rows[at])
+            zones, end = zones + 1, _zone_end(run, np.int64(CURSOR), rows[at])
         sizes[zones - 1] += 1
     _sort(keys, sizes, zones)
     missing = run[LIMIT]
@@ -363,7 +363,7 @@ def _worst_needed(run: Pointer, rows: Pointer, count: Number) -> Number:
 def _collect(run: Pointer, part: Number, rows: Pointer, count: Number) -> Number:
     """Writes the rows that may be among the first behind the found ones. Returns their number."""
     positions, keys = buffer_of(run, np.int64(POSITIONS)), buffer_of(run, np.int64(_KEYS))
-    found, cursor, worst, before = run[FOUND], np.int64(ORDER_CURSOR), run[WORST], run[MISSED]
+    found, cursor, worst, before = run[FOUND], np.int64(CURSOR), run[WORST], run[MISSED]
     has_many, best, end = count >> 1 > run[LIMIT], np.int64(-KEY_MAX - 1), np.int64(0)
     if run[ORDER]:
         open_column(run, cursor, part, run[ORDER])

@@ -33,8 +33,8 @@ from leaf.compiled.page_source import (
     string_at,
 )
 
-RUN_WORDS: Final = 10
-ADDRESS, SPARE, _, CACHE, HELD, PARTS, MISSES, MISSED, ODD_ROWS, HITS = range(RUN_WORDS)
+CURSOR: Final = 10
+ADDRESS, SPARE, _, CACHE, HELD, PARTS, MISSES, MISSED, ODD_ROWS, HITS = range(CURSOR)
 """A run begins with its own address and two spare words. ``CACHE`` and ``HELD`` are the dicts that
 have blocks; the second keeps those that this run has loaded."""
 MISSES_MAX: Final = 1 << 11
@@ -50,7 +50,13 @@ PART_NUMBER, PART_COLUMNS, PART_ROWS, PART_HIDES, PART_BEST = range(PART_WORDS)
 COLUMN_WORDS: Final = 17
 FORM, PAGE_ROWS, ROWS, TERMS_PAGE, KEY_HIGH, KEY_LOW, ZONE_ROWS, INDEX, INDEX_DETAIL = range(9)
 VALID, FIRST, VALUES, TEXT, WIDTH, LISTS_VALID, LISTS_FIRST, LISTS = range(9, COLUMN_WORDS)
-"""A column's description. The second line has Arrow's buffers, and is 0 for a segment."""
+"""A column's description. The second line has Arrow's buffers, and is 0 for a segment.
+
+``TERMS_PAGE`` is 0 until the cursor has read the head of the dictionary."""
+PAGED: Final = ord("p")
+TERMS_PER_PAGE: Final = 4096
+"""As in :mod:`leaf.format.dictionary`."""
+_NOT_PAGED, _HEAD_MISSED = -1, -2
 UNREADABLE: Final = -1
 _PAGE_WORDS: Final = 11
 _BLOCK, _DATA, _SIZE, _START, _ROWS, _COUNT, _AT, _LAST, _TOTAL, _BYTE, _RANK = range(_PAGE_WORDS)
@@ -58,6 +64,9 @@ PART, NAME, OUTER = COLUMN_WORDS, COLUMN_WORDS + 1, COLUMN_WORDS + 2
 INNER: Final = OUTER + _PAGE_WORDS
 """The second page of a cursor is that of the dictionary, or that of the elements of lists."""
 CURSOR_WORDS: Final = INNER + _PAGE_WORDS
+SLOT_CURSOR: Final = CURSOR + CURSOR_WORDS
+RUN_WORDS: Final = SLOT_CURSOR + CURSOR_WORDS
+"""Every run has two cursors. That of a search has more words."""
 KEY_MAX: Final = (1 << 63) - 1
 _INFINITY: Final = 0x7FF << 52
 _LIST_HEAD_BYTES: Final = 4
@@ -180,6 +189,9 @@ def _int32(address: Number, index: Number) -> Number:
 
 def _place_of(run: Pointer, cursor: Number, row: Number) -> Number:
     """Turns to the page of a row, and returns the row's place in it."""
+    if not 0 <= row < run[cursor + ROWS]:
+        fail(run, cursor)
+        row = np.int64(0)
     _turn(run, cursor, cursor + OUTER, row // run[cursor + PAGE_ROWS])
     return row - run[cursor + OUTER + _BLOCK] * run[cursor + PAGE_ROWS]
 
@@ -236,6 +248,16 @@ def sort_key(form: Number, bits: Number) -> Number:
     return -(bits & KEY_MAX) if bits < 0 else bits
 
 
+def _terms_page(run: Pointer, cursor: Number) -> Number:
+    """The number of terms in a page of the column's dictionary, _NOT_PAGED or _HEAD_MISSED."""
+    if not run[cursor + TERMS_PAGE]:
+        address, size = block_of(run, cursor, np.int64(DICTIONARY))
+        is_paged = size > 0 and bytes_at(address, size)[0] == PAGED
+        unpaged = _NOT_PAGED if size >= 0 else _HEAD_MISSED
+        run[cursor + TERMS_PAGE] = TERMS_PER_PAGE if is_paged else unpaged
+    return run[cursor + TERMS_PAGE]
+
+
 def text_of(
     run: Pointer, cursor: Number, place: Number, in_list: Any, target: Number, room: Number
 ) -> Number:
@@ -253,13 +275,15 @@ def text_of(
         return length
     page = cursor + INNER
     if run[cursor + FORM] == CODES:
-        (is_valid, code), terms = number_of(run, cursor, place, in_list), run[cursor + TERMS_PAGE]
+        (is_valid, code), terms = number_of(run, cursor, place, in_list), _terms_page(run, cursor)
+        if terms == _HEAD_MISSED:
+            return np.int64(-1)
         if not (is_valid and 0 <= code < 1 << PAGE_BITS):
             if is_valid:
                 fail(run, cursor)
             return np.int64(-1)
-        _turn(run, cursor, page, DICTIONARY + (1 + code // terms if terms else 0))
-        place = code % terms if terms else code
+        _turn(run, cursor, page, DICTIONARY + (1 + code // terms if terms > 0 else 0))
+        place = code % terms if terms > 0 else code
     elif not in_list:
         page, place = cursor + OUTER, _place_of(run, cursor, place)
     index = _index_of(run, cursor, page, place)
@@ -286,14 +310,35 @@ def list_of(run: Pointer, cursor: Number, row: Number) -> tuple[Number, Number]:
     index = _index_of(run, cursor, page, _place_of(run, cursor, row))
     if index < 0:
         return np.int64(0), index
-    size, count, at = run[page + _SIZE], run[page + _COUNT], run[page + _AT] + _LIST_HEAD_BYTES
+    size, at = run[page + _SIZE], run[page + _AT] + _LIST_HEAD_BYTES
     data = bytes_at(run[page + _DATA], size)
     end = at + big_endian(data, at - _LIST_HEAD_BYTES, _LIST_HEAD_BYTES) if size >= at else size + 1
-    first, length = np.int64(0), np.int64(-1)
-    if end <= size and are_integers(data, end, at, count):
-        if run[cursor + INNER + _BLOCK] != run[page + _BLOCK]:
-            _open_page(run, cursor, cursor + INNER, run[page + _DATA] + end, size - end, first)
-            run[cursor + INNER + _BLOCK] = run[page + _BLOCK]
+    if end > size:
+        fail(run, cursor)
+        return np.int64(0), np.int64(-1)
+    if run[cursor + INNER + _BLOCK] != run[page + _BLOCK]:
+        _open_page(run, cursor, cursor + INNER, run[page + _DATA] + end, size - end, np.int64(0))
+        run[cursor + INNER + _BLOCK] = run[page + _BLOCK]
+    return _span(run, cursor, index, at, end)
+
+
+def elements_of(run: Pointer, cursor: Number, row: Number) -> tuple[Number, Number]:
+    """Like :func:`list_of`, for a column of lengths. Places count from the start of its page."""
+    page, index = cursor + OUTER, np.int64(-1)
+    if run[cursor + PAGE_ROWS]:
+        index = _index_of(run, cursor, page, _place_of(run, cursor, row))
+    if index < 0:
+        return np.int64(0), index
+    return _span(run, cursor, index, run[page + _AT], run[page + _SIZE])
+
+
+def _span(
+    run: Pointer, cursor: Number, index: Number, at: Number, end: Number
+) -> tuple[Number, Number]:
+    """The sum of the lengths before an index, and the length there. They lie from ``at`` on."""
+    page, first, length = cursor + OUTER, np.int64(0), np.int64(-1)
+    data, count = bytes_at(run[page + _DATA], end), run[page + _COUNT]
+    if are_integers(data, end, at, count):
         total, last = np.int64(0), np.int64(0)
         if data[at]:  # The lengths are stored as deltas.
             for before in range(index):
@@ -305,7 +350,7 @@ def list_of(run: Pointer, cursor: Number, row: Number) -> tuple[Number, Number]:
             run[page + _LAST] = index
             first = big_endian(data, at + 1, 8) * index + run[page + _TOTAL]
         length, total = integer_at(data, at, count, index, last, total)
-    if first < 0 or not 0 <= length <= 1 << PAGE_BITS:
+    if not (0 <= first < 1 << 31 and 0 <= length <= 1 << PAGE_BITS):
         fail(run, cursor)
         return np.int64(0), np.int64(-1)
     return first, length
@@ -314,6 +359,6 @@ def list_of(run: Pointer, cursor: Number, row: Number) -> tuple[Number, Number]:
 HELPERS: Final = (
     *(note_miss, fail, part_word, entry, described, open_column, block_of, _open_page, _turn),
     *(_index_of, _bit, little_endian, _int32, _place_of, number_of, is_ascending, sort_key),
-    *(text_of, list_of),
+    *(_terms_page, text_of, list_of, elements_of, _span),
 )
 """The functions that loops call."""

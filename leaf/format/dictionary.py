@@ -24,7 +24,8 @@ import pyarrow.compute as pc
 from alder.common_errors import corrupt
 from leaf.compiled.page_loops import Malformed
 from leaf.format.frame import Frames, all_unframed, framed, unframed
-from leaf.format.pages import decode_values, encode_values
+from leaf.format.page_runs import decode_values
+from leaf.format.pages import encode_values
 from leaf.format.string_runs import Strings, copied
 
 TERMS_MAX: Final = 1 << 18

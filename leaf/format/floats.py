@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from leaf.format.integers import decode_integers, encode_integers, from_planes
+from leaf.format.integers import encode_integers
 
 FLOAT_BYTES: Final = 8
 _SCALES: Final = tuple(float(10**places) for places in range(10))
@@ -36,19 +36,3 @@ def _scaled(values: Floats) -> bytes | None:
         if (digits / scale).tobytes() == values.tobytes():
             return bytes([places]) + encode_integers(digits)
     return None
-
-
-def scale_of(body: memoryview, count: int) -> float | None:
-    """The divisor for the integers in ``body[1:]``; None for byte planes. Raises ValueError."""
-    if len(body) == count * FLOAT_BYTES:
-        return None
-    if not body or body[0] >= len(_SCALES):
-        raise ValueError("the float data has the wrong length or scale")
-    return _SCALES[body[0]]
-
-
-def decode_floats(body: memoryview, count: int) -> Floats:
-    """Decodes ``count`` serialized floats. Raises ValueError if the data is malformed."""
-    if scale := scale_of(body, count):
-        return decode_integers(body[1:], count) / scale
-    return from_planes(body, count, FLOAT_BYTES).view("<f8")

@@ -15,7 +15,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 HEADER: Final = struct.Struct(">?qqB")
-Integers = NDArray[np.int64]
 
 
 def encode_integers(values: NDArray[np.signedinteger]) -> bytes:
@@ -36,35 +35,6 @@ def _first_steps_width(values: NDArray[np.signedinteger]) -> int:
     """A lower bound on the width of the deltas, which rules them out for most columns."""
     steps = [after - before for before, after in pairwise(values[:16].tolist())]
     return _width(max(steps) - min(steps))
-
-
-def decode_integers(body: memoryview, count: int) -> Integers:
-    """Decodes ``count`` serialized integers. Raises ValueError if the data is malformed."""
-    values = np.empty(count, dtype=np.int64)
-    stepped, base, first, width = integer_header(body, len(values))
-    wrapped = values.view(np.uint64)
-    rest = wrapped[1:] if stepped else wrapped
-    rest[:] = _stored(body[HEADER.size :], len(rest), width)
-    rest += _wrapped(base)
-    if stepped:
-        wrapped[0] = _wrapped(first)
-        np.cumsum(wrapped, out=wrapped)
-    return values
-
-
-def integer_header(body: memoryview, count: int) -> tuple[bool, int, int, int]:
-    """Parses the header of ``count`` integers. Raises ValueError if the data is malformed.
-
-    Returns whether they are stored as deltas, the number to add to each, the first integer (only
-    for deltas), and the bytes per integer.
-    """
-    if len(body) < HEADER.size:
-        raise ValueError("the integer header is truncated")
-    stepped, base, first, width = HEADER.unpack_from(body)
-    stored = count - 1 if stepped else count
-    if stored < 0 or width > 8 or len(body) != HEADER.size + stored * width:
-        raise ValueError("the integer data has the wrong length")
-    return stepped, base, first, width
 
 
 def planes_of(values: NDArray[np.unsignedinteger]) -> tuple[int, bytes]:
@@ -113,8 +83,3 @@ def _planes(values: NDArray[np.integer], width: int) -> bytes:
 
 def _width(largest: int) -> int:
     return (largest.bit_length() + 7) // 8
-
-
-def _wrapped(value: int) -> np.uint64:
-    """Converts a number to uint64, modulo 2**64, so that any two int64 values can be subtracted."""
-    return np.uint64(value % (1 << 64))

@@ -10,18 +10,13 @@ from functools import lru_cache
 from typing import Final
 
 import orjson
-import pyarrow as pa
 
 from leaf.format.document_templates import QUOTED, Slot, Style, Template
-from leaf.format.value_texts import text_bytes
 
 NO_VALUE: Final = Template(())
 """The template of a path at which documents have null or nothing."""
 _MAY_DIFFER: Final = re.compile(rb"\\u00|\de[-+]?\d+(?:[,}\]]|\Z)")
 """Finds control characters and exponents in JSON without spaces."""
-_SAME_TEXT: Final = frozenset({Style.PLAIN, Style.STRINGS, Style.NUMBERS})
-_DOUBTFUL: Final = {Style.ESCAPED: b"\\u00", Style.FLOAT: b"e"}
-"""The texts of these styles are the same, unless they have a control character or an exponent."""
 _CHANGED_BY_PARSING: Final = re.compile(rb"\\u0022|-0[\s,}\]]")
 _LONG_FRACTIONS: Final = re.compile(rb"(?<![\d.])(?=[\d.]{17})(\d+\.\d+)([eE]?)")
 """Parsing may round these, whereas a query returns all their digits."""
@@ -90,9 +85,8 @@ def object_template(template: Template, keys: tuple[str, ...]) -> Template | Non
     return Template(tuple(parts))
 
 
-def is_final(slot: Slot, texts: pa.Array) -> bool:
-    """True if an object that is filled in with the texts of a slot needs no parsing."""
-    if slot.style in _SAME_TEXT or slot.column.startswith(("int:", "bool:")):
-        return True
-    doubtful = _DOUBTFUL.get(slot.style)
-    return doubtful is not None and doubtful not in text_bytes(texts)
+def text_in_object(text: bytes, style: Style) -> bytes:
+    """The text of a slot as it is written in an object. Raises UnsureError."""
+    if style in QUOTED:
+        return (object_text(b'"%b"' % text, ()) or b"")[1:-1]
+    return object_text(text, ()) or b"null"

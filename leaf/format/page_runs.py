@@ -16,7 +16,10 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder_common.arrays.buffers import offsets_buffer
+from alder.arrow_take import take_rows
+from alder.conversion.arrow_ipc import from_bytes
+from alder.errors import AlderError
+from alder_common.arrays.buffers import offsets_buffer, single_array
 from leaf.compiled.page_loops import Malformed, integers, run
 from leaf.compiled.page_source import FLOATS, INTEGERS, decode_numbers
 from leaf.format.frame import Frames, all_unframed
@@ -24,8 +27,6 @@ from leaf.format.pages import (
     ALL,
     HEADER,
     VALUES_MAX,
-    decode_present,
-    decode_values,
     decoding,
     is_integral,
     is_text,
@@ -74,6 +75,11 @@ def decode_pages(
     payloads = _payloads(pages, what)
     with decoding(what):
         return _decoded(payloads, rows, kind)
+
+
+def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.Array:
+    """Decodes one page that is already verified and decompressed. Raises any of UNDECODABLE."""
+    return _decoded([payload], [presence_of(payload, rows_max)[0]], kind)
 
 
 def is_compiled(kind: pa.DataType) -> bool:
@@ -129,17 +135,25 @@ def _numbers(runs: Iterable[_Run], rows: Sequence[int], kind: pa.DataType) -> pa
 def _decoded(
     payloads: Sequence[memoryview | None], rows: Sequence[int], kind: pa.DataType
 ) -> pa.Array:
-    if is_compiled(kind) and _NO_VALUES not in payloads:  # The loop would take that for nulls.
+    if is_compiled(kind):
         contents = [payload or b"" for payload in payloads]
         data = np.frombuffer(b"".join(contents), np.uint8)
-        with suppress(Malformed):
-            return _numbers([(data, integers(accumulate(map(len, contents))), rows)], rows, kind)
-    is_list = pa.types.is_list(kind)
-    if not (is_list or is_text(kind) or pa.types.is_decimal64(kind)):
-        return _one_by_one(payloads, rows, kind)
+        if _NO_VALUES not in payloads:  # The loop would take an empty page for nulls.
+            with suppress(Malformed):
+                ends = integers(accumulate(map(len, contents)))
+                return _numbers([(data, ends, rows)], rows, kind)
+        raise ValueError("a page of numbers has the wrong length or number of rows")
     parsed = [_parsed(payload, count) for payload, count in zip(payloads, rows, strict=True)]
     present = _presence(parsed)
     filled = [page for page in parsed if page.count]
+    is_list = pa.types.is_list(kind)
+    if not (is_list or is_text(kind) or pa.types.is_decimal64(kind)):
+        values = pa.concat_arrays([pa.nulls(0, kind), *[_other(page, kind) for page in filled]])
+        return (
+            values
+            if present is None
+            else take_rows(values, pa.array(present.cumsum() - 1, mask=~present))
+        )
     bitmap = None if present is None else pa.py_buffer(np.packbits(present, bitorder="little"))
     children = None
     if is_list:
@@ -156,16 +170,19 @@ def _decoded(
     return values
 
 
-def _one_by_one(
-    payloads: Sequence[memoryview | None], rows: Sequence[int], kind: pa.DataType
-) -> pa.Array:
-    parts = [
-        pa.nulls(count, kind) if payload is None else decode_values(payload, kind, count)
-        for payload, count in zip(payloads, rows, strict=True)
-    ]
-    if [len(part) for part in parts] != list(rows):
-        raise ValueError("a page has an unexpected number of rows")
-    return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+def _other(page: _Page, kind: pa.DataType) -> pa.Array:
+    """The values of a page of booleans, or of one that is an Arrow IPC stream."""
+    if pa.types.is_boolean(kind):
+        if len(page.body) != (page.count + 7) // 8:
+            raise ValueError("the boolean data has the wrong length")
+        return pa.Array.from_buffers(kind, page.count, [None, pa.py_buffer(page.body)])
+    try:
+        values = single_array(from_bytes(page.body).column("values"))
+    except (AlderError, KeyError) as error:
+        raise ValueError(str(error)) from error
+    if values.type != kind or len(values) != page.count:
+        raise ValueError("the page's values have the wrong type or count")
+    return values
 
 
 def _parsed(payload: memoryview | None, rows: int) -> _Page:
@@ -230,7 +247,7 @@ def _decimals(pages: Sequence[_Page], kind: pa.DataType) -> NDArray[np.integer]:
         own = page.count, bytes(page.body[:begin]), bytes(page.body[-_IPC_END_BYTES:])
         if own != envelope:
             wide = pa.decimal128(kind.precision, kind.scale)
-            values = decode_present(page.body, wide, page.count, None)
+            values = _other(page, wide)
             opened = memoryview(values.buffers()[1]).cast("B")[: page.count * _DECIMAL_BYTES]
             envelope, stored = own if bytes(opened) == bytes(stored) else None, opened
         parts.append(np.frombuffer(stored, "<i8", 2 * page.count)[::2])

@@ -4,6 +4,7 @@ A page begins with its row count. If some but not all rows are null, a null bitm
 non-null values follow. Integers, strings, floats and booleans each have their own format; times,
 dates and dictionary codes are stored as integers. Lists are stored as their lengths, followed by
 the elements of all lists. All other types are stored as an Arrow IPC stream.
+:mod:`leaf.format.page_runs` decodes pages.
 """
 
 import struct
@@ -15,22 +16,19 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.arrow_take import take_rows
 from alder.common_errors import corrupt
-from alder.conversion.arrow_ipc import from_bytes, to_bytes
+from alder.conversion.arrow_ipc import to_bytes
 from alder.errors import AlderError
 from alder_common.arrays.buffers import (
     list_offsets,
     numbers_of,
-    offsets_buffer,
-    string_array,
     validity,
     without_nulls,
 )
-from leaf.format.floats import decode_floats, encode_floats
-from leaf.format.frame import framed, unframed
-from leaf.format.integers import decode_integers, encode_integers
-from leaf.format.strings import decode_parts, encode_strings, placed
+from leaf.format.floats import encode_floats
+from leaf.format.frame import framed
+from leaf.format.integers import encode_integers
+from leaf.format.strings import encode_strings
 
 PAGE_ROWS: Final = 8192
 PAGE_BYTES_TARGET: Final = 24 << 10
@@ -69,17 +67,6 @@ def encode_pages(values: pa.Array, page_rows: int, may_scale: bool = False) -> l
     return pages
 
 
-def decode_page(data: bytes, kind: pa.DataType, what: str) -> pa.Array:
-    """Verifies, decompresses and decodes a stored page into an Arrow array.
-
-    ``what`` names the page in error messages. Raises AlderError: CORRUPT if the page is damaged,
-    UNSUPPORTED if it has an unknown format version.
-    """
-    payload = memoryview(unframed(data, what))
-    with decoding(what):
-        return decode_values(payload, kind, PAGE_ROWS)
-
-
 @contextmanager
 def decoding(what: str) -> Iterator[None]:
     """Converts decoding errors to AlderError(CORRUPT); ``what`` names the block in the message."""
@@ -101,18 +88,6 @@ def encode_values(values: pa.Array, may_scale: bool = False) -> bytes:
     if not len(values):
         return HEADER.pack(NONE, 0)
     return HEADER.pack(ALL, len(values)) + _encode_present(values, may_scale)
-
-
-def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.Array:
-    """Decodes the values of a page that is already verified and decompressed.
-
-    Malformed data raises ValueError, IndexError, struct.error or ArrowException.
-    """
-    rows, present, body = presence_of(payload, rows_max)
-    if present is None:
-        return decode_present(body, kind, rows, None)
-    count = int(np.count_nonzero(present))
-    return decode_present(body, kind, count, present) if count else pa.nulls(rows, kind)
 
 
 def presence_of(
@@ -178,78 +153,6 @@ def _encode_present(values: pa.Array, may_scale: bool) -> bytes:
         lengths = encode_integers(np.diff(list_offsets(values)))
         return len(lengths).to_bytes(4, "big") + lengths + encode_values(values.flatten())
     return to_bytes(pa.table({"values": values}))
-
-
-def decode_present(
-    body: memoryview, kind: pa.DataType, count: int, present: NDArray[np.bool_] | None
-) -> pa.Array:
-    """Decodes ``count`` stored values and inserts nulls where ``present`` is False."""
-    if is_text(kind):
-        lengths, data = decode_parts(body, count)
-        if present is None:
-            values = string_array(kind, lengths, data)
-        else:
-            values = placed(kind, lengths, data, present)
-        values.validate(full=True)
-        return values
-    if pa.types.is_list(kind):
-        return _decode_lists(body, kind, count, present)
-    if is_integral(kind):
-        integers = decode_integers(body, count)
-        narrow = integers.astype(f"<i{kind.bit_width // 8}", copy=False)
-        moments = _fixed(narrow, kind, present)
-        if pa.types.is_time64(kind):
-            moments.validate(full=True)
-        return moments
-    if pa.types.is_float64(kind):
-        return _fixed(decode_floats(body, count), kind, present)
-    if pa.types.is_boolean(kind):
-        bits = np.unpackbits(np.frombuffer(body, np.uint8), bitorder="little")
-        if not count <= len(bits) < count + 8:
-            raise ValueError("the boolean data has the wrong length")
-        return _spread(pa.array(bits[:count].astype(bool)), present)
-    try:
-        column = from_bytes(body).column("values").combine_chunks()
-    except (AlderError, KeyError) as error:
-        raise ValueError(str(error)) from error
-    values = column.chunk(0) if isinstance(column, pa.ChunkedArray) else column
-    if values.type != kind or len(values) != count:
-        raise ValueError("the page's values have the wrong type or count")
-    return _spread(values, present)
-
-
-def _decode_lists(
-    body: memoryview, kind: pa.ListType, count: int, present: NDArray[np.bool_] | None
-) -> pa.Array:
-    begin = 4 + int.from_bytes(body[:4], "big")
-    lengths = decode_integers(body[4:begin], count)
-    child = decode_values(body[begin:], kind.value_type, VALUES_MAX)
-    bitmap = None
-    if present is not None:
-        spread = np.zeros(len(present), dtype=np.int64)
-        spread[present] = lengths
-        lengths, bitmap = spread, pa.py_buffer(np.packbits(present, bitorder="little"))
-    buffers = [bitmap, offsets_buffer(lengths, len(child))]
-    return pa.Array.from_buffers(kind, len(lengths), buffers, children=[child])
-
-
-def _fixed(
-    values: NDArray[np.generic], kind: pa.DataType, present: NDArray[np.bool_] | None
-) -> pa.Array:
-    if present is None:
-        return pa.Array.from_buffers(kind, len(values), [None, pa.py_buffer(values)])
-    spread = np.zeros(len(present), dtype=values.dtype)
-    spread[present] = values
-    bitmap = pa.py_buffer(np.packbits(present, bitorder="little"))
-    return pa.Array.from_buffers(kind, len(present), [bitmap, pa.py_buffer(spread)])
-
-
-def _spread(values: pa.Array, present: NDArray[np.bool_] | None) -> pa.Array:
-    """Expands non-null values to one entry per row, with a null wherever ``present`` is False."""
-    if present is None:
-        return values
-    places = np.cumsum(present) - 1
-    return take_rows(values, pa.array(places, mask=~present))
 
 
 def is_text(kind: pa.DataType) -> bool:

@@ -30,7 +30,6 @@ from alder_common.arrays.json_tokens import (
     stable_order,
     text_parts,
 )
-from leaf.format.document_templates import Style
 from leaf.format.shredding import Found
 from leaf.format.value_texts import common_texts, string_bytes, strings_from
 
@@ -45,7 +44,6 @@ _FILLED: Final = re.compile(rb"\x01..[^\x60-\x7f]", re.DOTALL)
 _LITERAL_BYTES: Final = _LITERAL_MARK.to_bytes(_WIDTH, "little")
 _DIVIDER: Final = b"\xff"
 _NOTHING: Final = itemgetter(slice(0))
-_STYLES: Final = {pa.string(): Style.ESCAPED, pa.int64(): Style.NUMBER, pa.float64(): Style.FLOAT}
 _FEW_VALUES_MAX: Final = 1 << 10
 """Up to this many values are filled in faster by Python than by Arrow."""
 _MISMATCH: Final = "its placeholders do not match its member columns"
@@ -188,7 +186,7 @@ def _filled(texts: Sequence[bytes], written: Mapping[str, Sequence[bytes]]) -> l
 
 
 def _written_bytes(values: pa.Array) -> Sequence[bytes]:
-    texts = common_texts(_STYLES[values.type], values)
+    texts = common_texts(values)
     return string_bytes(_written(values)) if texts is None else texts
 
 

@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder_common.arrays.buffers import offsets_buffer, string_parts
+from alder_common.arrays.buffers import string_parts
 
 FIXED_BYTES_MAX: Final = 256
 _HEADER: Final = struct.Struct(">BH")
@@ -48,17 +48,6 @@ def decode_parts(body: memoryview, count: int) -> tuple[NDArray[np.int64], Bytes
         raise ValueError("the string lengths are missing or invalid")
     lengths = np.frombuffer(body, f"<u{width}", count).astype(np.int64)
     return lengths, np.frombuffer(body, np.uint8, offset=count * width)
-
-
-def placed(
-    kind: pa.DataType, lengths: NDArray[np.int64], data: Bytes, present: NDArray[np.bool_]
-) -> pa.Array:
-    """Builds a string array that is null where the mask ``present`` is False. Raises ValueError."""
-    spread = np.zeros(len(present), dtype=np.int64)
-    spread[present] = lengths
-    bitmap = pa.py_buffer(np.packbits(present, bitorder="little"))
-    buffers = [bitmap, offsets_buffer(spread, len(data)), pa.py_buffer(data)]
-    return pa.Array.from_buffers(kind, len(present), buffers)
 
 
 def _encode_fixed(rows: Bytes) -> bytes:

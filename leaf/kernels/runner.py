@@ -30,7 +30,7 @@ from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.scan.row_values import ValueReader
 from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.windows.motion import Motions

@@ -25,7 +25,7 @@ from leaf.query.model import FragmentResult
 from leaf.query.scan import Scan
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import row_bytes
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, whole_table
 

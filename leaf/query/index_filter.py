@@ -46,7 +46,6 @@ from leaf.segment.members import Members
 from leaf.segment.reader import Segment
 from leaf.segment.row_lookup import rows_with_ids
 from leaf.segment.segment_list import Segments
-from leaf.segment.segment_rows import raw_columns
 from leaf.snapshot.selection import SelectedRows
 
 ABSENT: Final = "absence"
@@ -288,10 +287,10 @@ def _of_several(
     is_listed = 1 < len(values) <= _LISTED_MAX and name.startswith(("string:", "int:"))
     if not is_listed or scope.excluded_indexes:
         return None
-    columns = raw_columns([segment], [name])
-    if columns[0].index is not Index.TERMS or columns[0].meta is None:
+    column = segment.raw_column(name)
+    if column.index is not Index.TERMS or column.meta is None:
         return None
-    if zones.outcome(columns[0].meta.bounds, None, "in", values) is False:
+    if zones.outcome(column.meta.bounds, None, "in", values) is False:
         return None
     plan = SearchPlan([Comparison(name, "in", values)], None, counts=False)
     parts = segments_to_search(Segments([segment]), [0], frozenset(), None)

@@ -19,11 +19,10 @@ from leaf.compiled import search_source as loop
 from leaf.compiled.value_source import HITS
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.few_groups import FewGroups
-from leaf.query.found_columns import FoundColumns
+from leaf.query.few_rows import HANDED_ROWS_MAX, UNSEARCHED_ROWS_MAX
+from leaf.query.found_columns import FoundColumns, SortKeys
 from leaf.query.index_filter import BIRTHS, IndexScope
-from leaf.query.lookup_result import SortKeys
 from leaf.query.model import FragmentResult, FragmentTools
-from leaf.query.point_lookup import HANDED_ROWS_MAX, UNSEARCHED_ROWS_MAX
 from leaf.query.prepared import PreparedFragment
 from leaf.query.pruning import pruned
 from leaf.query.search import (
@@ -84,7 +83,6 @@ class Lookup:
             )
             names = self._groups.names
         self._sort = SortKeys(selection, columns)
-        self._keys = FoundColumns(columns, self._sort.names)
         self._selected = FoundColumns(columns, names, for_engine=hands_over)
         if hands_over and fragment.selection.limit and self._selected.has_objects:
             raise Unsupported  # Operators build only the objects within the limit.
@@ -126,15 +124,15 @@ class Lookup:
                     search.seek(_values_of(checks, view))
                 scans.append(self._search_shard(search, number, view, cut, terms))
                 streams += [view.streams] * (len(search.parts) - len(streams))
-            run, hits = search.run, search.run[HITS]
+            run = search.run
             if run[loop.FOUND] > self._rows_max:
                 raise TooMany
             if run[loop.FOUND] > 1 and self._sort.names and (run[loop.HAS_TIES] or not order):
-                search.keep(self._sort.sorted(self._keys.table(search, streams, reader), limit))
-            table = self._selected.table(search, streams, reader)
+                search.keep(self._sort.sorted(search.found(streams, reader), limit))
+            table = self._selected.table(search.found(streams, reader))
         if self._groups:
             table = self._groups.table(table, run[loop.FOUND] + run[loop.COUNTED])
-        scans[0].pages_cached += run[HITS] - hits  # The fetch does not count by shard.
+        scans[0].pages_cached += sum(counts.cached.values())  # The fetch does not count by shard.
         for scan, view in zip(scans, views.values(), strict=True) if counts.read else ():
             scan.pages_read = counts.read_of(view.segments.scope_set)
         projection = self._selected.select_list if self.hands_over else ""

@@ -28,14 +28,10 @@ from leaf.query.engine_scan import (
     engine_result,
 )
 from leaf.query.estimate import estimated
-from leaf.query.few_rows import (
-    engine_over_few_rows,
-    kernels_over_cached_rows,
-    kernels_over_few_rows,
-)
+from leaf.query.few_partials import kernels_over_cached_rows, kernels_over_few_rows
+from leaf.query.few_rows import FewRows
 from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools
-from leaf.query.point_lookup import PointLookup
 from leaf.query.prepared import PreparedFragment
 from leaf.query.rollup_choice import GROUPS_FEW, rollup_choices
 from leaf.query.rollup_read import RollupRead
@@ -71,7 +67,7 @@ class Run:
     mode: FragmentMode
     requested: RequestedGroups
     joined: EngineInput | None = None
-    lookup: PointLookup | None = None
+    lookup: FewRows | None = None
     """Set once the index search has found few rows."""
     is_narrowed: bool = False
     """True once the usual form of a selection has chosen the rows."""
@@ -143,13 +139,13 @@ def _estimate(run: Run, _: Step) -> FragmentResult:
 
 
 def _search(run: Run, step: Step) -> FragmentResult | None:
-    lookup = PointLookup(run.prepared, run.reader, step.rows_max)
+    lookup = FewRows(run.shards, run.prepared, run.reader, step.rows_max)
     if run.prepared.fragment.HasField("aggregation") and (
-        job := kernels_over_cached_rows(run.shards, lookup, run.prepared, run.tools, run.mode)
+        job := kernels_over_cached_rows(lookup, run.tools, run.mode)
     ):
         run.notes[-1] = f"{Operator.KERNELS}: the rows of an earlier index search are cached"
         return _kernel_result(run, job.run(run.requested))
-    if lookup.search(run.shards):
+    if lookup.search():
         run.lookup = lookup
         run.notes[-1] = f"{step.operator}: the most selective index has {lookup.estimate} rows"
     else:
@@ -223,8 +219,8 @@ def _top_n(run: Run, _: Step) -> None:
 
 
 def _lookup(run: Run, step: Step) -> FragmentResult:
-    lookup = run.lookup or PointLookup(run.prepared, run.reader, step.rows_max)
-    return FragmentResult(lookup.result(run.shards, run.mode))
+    lookup = run.lookup or FewRows(run.shards, run.prepared, run.reader, step.rows_max)
+    return FragmentResult(lookup.result(run.mode))
 
 
 def _stored_partials(run: Run, _: Step) -> FragmentResult:
@@ -293,7 +289,7 @@ def _name_rollup(run: Run) -> None:
 
 def _kernels(run: Run, _: Step) -> FragmentResult:
     if run.lookup:
-        job = kernels_over_few_rows(run.shards, run.lookup, run.prepared, run.tools, run.mode)
+        job = kernels_over_few_rows(run.lookup, run.tools, run.mode)
         return _kernel_result(run, job.run(run.requested))
     with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):
         return _kernel_result(run, _over_whole_columns(run))
@@ -345,12 +341,11 @@ def _engine(run: Run, step: Step) -> FragmentResult:
             shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
         with suppress(Unsupported):
             hands_over = run.mode.hands_over_few
-            result = engine_over_few_rows(run.shards, run.lookup, prepared, run.tools, hands_over)
+            result = run.lookup.by_engine(run.tools, hands_over)
             operator = Operator.HANDOVER if hands_over else Operator.ENGINE
             run.notes[-1] = f"{operator}: the fragment runs over a copy of the candidates"
             return result
-        for shard in run.shards:
-            shard.forget_scanned()
+        run.lookup.leave_to_scan()
     run.reader.cancellation.may_take_long()
     is_cached = run.mode.memoise and fragment.partial_aggregate
     scan = EngineScan(

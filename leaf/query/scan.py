@@ -23,7 +23,7 @@ from leaf.scan import list_reads
 from leaf.scan.batches import BATCH_BYTES_MAX, Batch, Part, engine_schema, row_bytes
 from leaf.scan.checks import IntegerKeys
 from leaf.scan.row_filter import RowFilter
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment

@@ -17,28 +17,21 @@ from leaf.compiled import search_source as loop
 from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import integers, zeros
 from leaf.compiled.search_source import CHECK_WORDS, EQUAL, FIRST_CHECK, GREATER, LESS, NULL
-from leaf.compiled.value_source import KEY_MAX, MISS_WORDS, MISSED, MISSES_MAX
+from leaf.compiled.value_source import KEY_MAX, MISSED
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.indexes import hashes, sorted_values, terms, zones
-from leaf.query import search_inputs
-from leaf.query.search_inputs import (
-    JSON_MARK,
-    SEARCHED_MARK,
-    Order,
-    Part,
-    Parts,
-    name_of,
-    number_of,
-)
+from leaf.query.search_inputs import Order, hidden_rows
 from leaf.remote.requests import AT_ONCE
+from leaf.rows.row_ids import Streams
 from leaf.scan.checks import AnyString, Comparison, ValueCheck
 from leaf.scan.conditions import EQUAL_OR_IN, Scalar
+from leaf.scan.found_rows import FoundRows
+from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
-from leaf.segment import raw_blocks
-from leaf.segment.page_cache import ENTRY_BYTES, PageCache
-from leaf.segment.page_reader import Positions
+from leaf.segment.descriptions import SEARCHED_MARK, Parts, number_of
+from leaf.segment.page_reader import PageReader, Positions, Unreadable
 from leaf.segment.reader import Segment
-from leaf.segment.segment_rows import raw_columns
+from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import SelectedRows
 
 VALUES_MAX: Final = 64
@@ -48,8 +41,6 @@ _NO_LIMIT: Final = 1 << 62
 _FIRST_WAVE: Final = 8
 _WAVE_MAX: Final = 256
 """So many segments are tried at once, which bounds memory and lets a LIMIT stop early."""
-_OPENING_BLOCKS: Final = 4
-"""Opening a column of a segment costs as much as reading this many blocks."""
 _SIGNS: Final = {
     **dict.fromkeys(("=", "in", "prefix"), EQUAL),
     "<>": LESS | GREATER,
@@ -69,18 +60,16 @@ _PATHS: Final = {
 _INDEXED: Final = "string:", "int:", "bool:", "_key", "_birth"
 _TEXTS: Final = "string:", "list<string>:", "_key"
 _FLOAT, _WORD = struct.Struct("d"), struct.Struct("q")
-_MISSES_AT: Final = loop.BUFFERS_COUNT * ROWS_MAX
 _FREE: Final[list[array[int]]] = []
 """Buffers of earlier searches. There are as many as have run at once."""
-_NO_CACHE: Final = PageCache(0)
 
 
 class TooMany(Unsupported):
     """More rows would have to be read than a search may."""
 
 
-class Unreadable(Unsupported):
-    """The loops can't read a column in some part. Readers in Python can, or report its damage."""
+class Unsearchable(Unsupported):
+    """The loops can't read a column in some part. A scan can, or reports its damage."""
 
     def __init__(self, column: str) -> None:
         super().__init__("a column is not stored in plain pages")
@@ -145,10 +134,10 @@ class SearchPlan:
         return found
 
 
-class Search:
+class Search(PageReader):
     """One run of a plan, which finds up to ``limit`` rows. Use it in a ``with`` block.
 
-    Methods raise TooMany, Unreadable, NeedsThread, and AlderError: CORRUPT, DEADLINE.
+    Methods raise TooMany, Unsearchable, NeedsThread, and AlderError: CORRUPT, DEADLINE.
     """
 
     def __init__(
@@ -159,18 +148,11 @@ class Search:
         cancellation: Cancellation,
     ) -> None:
         """``values``: those of each check, in the type of its column."""
-        self._plan = plan
-        self.cancellation: Final = cancellation
-        self.run = run = plan.words[:]
-        self.parts: list[Part] = []
-        self.held: dict[int, tuple[bytes]] = {}
-        self._facts, self._cache = zeros(0), _NO_CACHE
+        super().__init__(cancellation, plan.words)
+        self._plan, run = plan, self.run
         self._sought: list[object] = []
-        self._buffers = _FREE.pop() if _FREE else zeros(_MISSES_AT + MISSES_MAX * MISS_WORDS)
-        run[value_source.ADDRESS], run[value_source.HELD] = run.buffer_info()[0], id(self.held)
-        run[value_source.CACHE] = id(_NO_CACHE.entries)
-        run[loop.BUFFERS] = address = self._buffers.buffer_info()[0]
-        run[value_source.MISSES] = address + 8 * _MISSES_AT
+        self._buffers = _FREE.pop() if _FREE else zeros(loop.BUFFERS_COUNT * ROWS_MAX)
+        run[loop.BUFFERS] = self._buffers.buffer_info()[0]
         run[loop.LIMIT] = _NO_LIMIT if limit is None else min(limit, _NO_LIMIT)
         self.seek(values)
 
@@ -179,7 +161,7 @@ class Search:
 
     def __exit__(self, *_: object) -> None:
         _FREE.append(self._buffers)
-        self._cache.count_hits(self.run[value_source.HITS])
+        self.cache.count_hits(self.run[value_source.HITS])
 
     def seek(self, values: Iterable[Sequence[Scalar]]) -> None:
         """Sets the values of all checks for the next shards."""
@@ -211,7 +193,7 @@ class Search:
         self,
         parts: Parts,
         rows_max: int,
-        visible: Callable[[Part], SelectedRows],
+        visible: Callable[[Segment | MemtableChunk], SelectedRows],
         hidden: dict[Any, Any],
     ) -> None:
         """Searches the parts of one shard, and reads up to ``rows_max`` rows of its segments.
@@ -219,31 +201,34 @@ class Search:
         ``visible`` selects the rows of a part that may be found. ``hidden`` keeps the others.
         """
         run, search = self.run, LIBRARY.functions[loop.search,]
-        self.parts += parts.parts
-        self._facts.frombytes(parts.facts)
-        run[value_source.PARTS], run[loop.END] = self._facts.buffer_info()[0], len(self.parts)
+        if not self.extend(parts):
+            raise Unsupported("the shards have separate caches")
+        run[loop.END] = len(self.parts)
         run[loop.HIDDEN_ROWS], run[loop.ROWS_LEFT] = id(hidden), rows_max
         run[loop.CANDIDATES] = run[loop.SCANNED] = run[loop.PARTS_WITH_ROWS] = 0
         run[loop.WAVE] = _FIRST_WAVE if run[loop.LIMIT] < _NO_LIMIT else _WAVE_MAX
-        if parts.cache is not None and parts.cache is not self._cache:
-            if self._cache is not _NO_CACHE:
-                raise Unsupported("the shards have separate caches")
-            self._cache, run[value_source.CACHE] = parts.cache, id(parts.cache.entries)
         while True:
             tried = run[loop.TRIED]
             if search(run[value_source.ADDRESS]) == loop.TOO_MANY:
                 raise TooMany(f"the most selective index has at least {run[loop.ESTIMATE]} rows")
             if run[loop.NEXT] == run[loop.END]:
                 return
-            self.cancellation.check()
+            self.work.check()
             if not run[MISSED] or run[loop.NEXT] > _WAVE_MAX:
-                self.cancellation.may_take_long()
+                self.work.may_take_long()
             if 0 < tried <= run[loop.NEXT]:
                 self.held.clear()
                 run[loop.WAVE] = min(2 * run[loop.WAVE], _WAVE_MAX)
-            for part, _, _ in self.load_missed():
-                key, bitmap = search_inputs.hidden_rows(visible(self.parts[part]))
+            try:
+                hiding = self.load_missed()
+            except Unreadable as error:
+                raise Unsearchable(error.column) from None
+            for part, _, _ in hiding:
+                own = cast("Segment | MemtableChunk", self.parts[part])
+                key, bitmap = hidden_rows(visible(own))
                 hidden[key] = (bitmap,)
+            if self.has_remote:  # A round of requests takes longer than many searches.
+                run[loop.WAVE] = max(run[loop.WAVE], AT_ONCE)
 
     def positions(self) -> Positions:
         """The found rows. Each is the index of one of the ``parts``, shifted, plus a row."""
@@ -254,56 +239,9 @@ class Search:
         kept = self.positions()[indexes]
         self._buffers[: len(kept)], self.run[loop.FOUND] = integers(kept.tobytes()), len(kept)
 
-    def load_missed(self, paths: Sequence[int] = ()) -> list[tuple[int, int, int]]:
-        """Loads what the last call has missed.
-
-        Returns the misses that are left to the caller: hidden rows, and rows' JSON at ``paths``.
-        """
-        words = iter(self._buffers[_MISSES_AT : _MISSES_AT + MISS_WORDS * self.run[MISSED]])
-        left, unopened = [], dict[int, list[Segment]]()
-        blocks: dict[int, raw_blocks.RawColumn] = {}
-        for miss in dict.fromkeys(zip(words, words, words, strict=True)):
-            part, number, what = self.parts[miss[0]], miss[1], miss[2]
-            if what == value_source.FAILED:
-                raise Unreadable(name_of(number).removeprefix(SEARCHED_MARK))
-            if what == value_source.HIDDEN or (what >= 0 and number in paths):
-                left.append(miss)
-            elif not isinstance(part, Segment):
-                key = search_inputs.description_key(part, number, what)
-                part.described[key] = search_inputs.describe_in_memory(part, name_of(number))
-            elif what >= 0:
-                name = name_of(number).removeprefix(SEARCHED_MARK)
-                column = part.raw_columns.get(name) or part.raw_column(name)
-                blocks[column.key ^ what] = column
-            elif what == value_source.COLUMN:
-                unopened.setdefault(number, []).append(part)
-            else:
-                self.cancellation.will_read(1)
-                path = name_of(number).removeprefix(JSON_MARK)
-                code = value_source.FIRST_TEMPLATE - what
-                self._keep(part, number, what, search_inputs.describe_template(part, path, code))
-        for number, segments in unopened.items():
-            self._open(segments, number)
-        if blocks:
-            self.cancellation.will_read(len(blocks))
-            loaded = raw_blocks.load(blocks.values(), blocks)
-            self.held.update(zip(loaded, zip(loaded.values()), strict=True))
-        return left
-
-    def _open(self, segments: Sequence[Segment], number: int) -> None:
-        if any(one.blocks.location for one in segments):
-            # A round of requests takes longer than many searches.
-            self.run[loop.WAVE] = max(self.run[loop.WAVE], AT_ONCE)
-        self.cancellation.will_read(_OPENING_BLOCKS * len(segments))
-        columns = raw_columns(segments, [name_of(number).removeprefix(SEARCHED_MARK)])
-        for segment, column in zip(segments, columns, strict=True):
-            self._keep(segment, number, value_source.COLUMN, search_inputs.describe_stored(column))
-
-    def _keep(self, segment: Segment, number: int, what: int, description: bytes) -> None:
-        key = search_inputs.description_key(segment, number, what)
-        self.held[key] = (description,)
-        size_bytes = len(description) + ENTRY_BYTES // 8
-        segment.blocks.cache.put(key, description, size_bytes, owner=segment.blocks)
+    def found(self, streams: Sequence[Streams], reader: Callable[[], ValueReader]) -> FoundRows:
+        """The found rows, for a fetch. ``streams``: those of each part's shard."""
+        return FoundRows(self, self.positions(), streams, reader)
 
 
 def _float_key(value: float) -> int:

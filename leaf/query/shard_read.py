@@ -5,7 +5,7 @@ only selects rows of the view. One that lies further back than the history of th
 because rows that were alive then may have been removed.
 """
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from itertools import chain
 from operator import attrgetter
@@ -33,7 +33,6 @@ from leaf.scan.tasks import ScanTask
 from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
-from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.rare_values import RareValues
 from leaf.snapshot.selection import SelectedRows
@@ -80,11 +79,9 @@ class ShardAtCut:
         self.cancellation: Final = filtering.reader.cancellation
         self.reading: Final = CONTEXT.get().reading
         """For the threads that scan, which may run after the fragment has returned."""
-        self._visible = at = visibility_of(view, cut)
+        self.visible = at = visibility_of(view, cut)
         if not at.is_current or at.tail_rows > BRIEF_TAIL_ROWS:
             self.cancellation.may_take_long()
-        self.hidden_rows: Final = {} if hidden else at.derived
-        """Where a search keeps the rows of segments that it must not find."""
         self.number = number
         self.view = view
         self.stored = stored
@@ -92,8 +89,6 @@ class ShardAtCut:
         self.filter = ShardFilter(view, filtering)
         self.kept: list[ScanTask] = []
         self.rollup = ""
-        self.found: SegmentRows | None = None
-        """If set, the only rows of segments that the result can have."""
         self.changes, self._rows_max = None, at.rows_max
         self.subset: Changes | RowsInRange | None = None
         if except_at is not None:
@@ -113,8 +108,9 @@ class ShardAtCut:
         if needed is not filled or self.subset:
             places = () if needed is view.segments.none else needed.nonzero()[0].tolist()
         at.needed = None if at.is_current else needed
+        self.needed: Final = needed
         self.places: Final[Sequence[int]] = places
-        """The positions in ``view.segments`` of the segments that may have a matching row."""
+        """The segments that may have a matching row, as a mask and as positions in the view."""
         self.filter.expected = places
         self._segment_tasks: dict[int, ScanTask] = {}
         self._tasks: list[ScanTask] | None = None
@@ -146,10 +142,6 @@ class ShardAtCut:
 
     def each_task(self) -> Iterator[ScanTask]:
         """Like ``tasks``, for an operator that may stop early."""
-        if self._tasks is None and self.found is not None:
-            sealed = [self._task(SelectedRows(*one)) for one in self.found.by_segment()]
-            self._segments_excluded = len(self.view.segments) - len(sealed)
-            self._tasks, self.segments_pruned = [*sealed, *self.tail_tasks], 0
         if self._tasks is not None:
             return iter(self._tasks)
         return chain(map(self.task_at, self.places), self.tail_tasks)
@@ -158,7 +150,7 @@ class ShardAtCut:
         """The task of the segment at one of the ``places``. Raises AlderError(CORRUPT)."""
         task = self._segment_tasks.get(place)
         if task is None:
-            select = self._visible.of if self.subset is None else self.subset.selected
+            select = self.visible.of if self.subset is None else self.subset.selected
             task = self._segment_tasks[place] = self._task(select(self.view.segments[place]))
             self.rows_total -= self._rows_max.item(place) - task.selected.rows_count
         return task
@@ -172,8 +164,19 @@ class ShardAtCut:
     @property
     def partly_visible(self) -> frozenset[int]:
         """The places of the segments of which the cut may have only some rows."""
-        partly = self._visible.partly_visible
+        partly = self.visible.partly_visible
         return partly | self._hidden.places if self._hidden else partly
+
+    def keep_rows(self, rows: Iterable[SelectedRows]) -> None:
+        """Replaces the tasks by those of some rows. The other segments count as pruned."""
+        self._tasks = [*map(self._task, rows)]
+        kept = sum(isinstance(task.selected.part, Segment) for task in self._tasks)
+        self._segments_excluded, self.segments_pruned = len(self.view.segments) - kept, 0
+
+    @property
+    def is_searchable(self) -> bool:
+        """True if all rows that are visible at the cut are read, and by any index."""
+        return not (self.subset or self._hidden or self.filter.scope.excluded_indexes)
 
     def for_filtering(self, filtering: Filtering, hidden: RareValues | None = None) -> ShardAtCut:
         """The same cut under other conditions, and without the rows that have ``hidden`` values."""

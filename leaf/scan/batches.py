@@ -35,7 +35,7 @@ from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.segment.builder import PAGE_ROWS_MIN
 from leaf.segment.columns import SPAN_ROWS_MAX
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.members import Members
 from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.reader import Segment

@@ -31,6 +31,7 @@ from leaf.rows.row_ids import Streams
 from leaf.scan import list_reads
 from leaf.scan.batches import BATCH_BYTES_MAX, CODED, engine_schema
 from leaf.scan.unsupported import Unsupported
+from leaf.segment.page_reader import ELEMENT
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows, row_id_columns, stored_column
 
@@ -51,8 +52,6 @@ _FROM_ROW_IDS: Final = {
 }
 _NUMBERS: Final = frozenset({"int", "float"})
 _ELEMENTS_MAX: Final = 1 << 13
-_ELEMENT: Final = "l"
-"""What the engine calls the elements of a list in Arrow."""
 
 
 class BoundColumn:
@@ -79,14 +78,11 @@ class BoundColumn:
             self._needs = _FROM_ROW_IDS.get(name) or ColumnNeeds((name,))
         self.needed: Final = (*self._needs.stored, *["_birth"] * self._needs.row_ids)
         """The stored columns from which the values are made."""
-        is_stored_as_is = len(self.needed) == 1 and not self._needs.row_ids
-        self.stored: Final = (
-            self.needed[0] if is_stored_as_is and self._is_kind(column_type(self.needed[0])) else ""
-        )
+        is_copied = len(self.needed) == 1 and not self._needs.row_ids
+        is_copied = is_copied and column_type(self.needed[0]) == self.kind
+        self.stored: Final = self.needed[0] if is_copied else ""
         """The stored column that has exactly these values, if there is one."""
-        is_copied = is_stored_as_is and column_type(self.needed[0]) == self.kind
-        self.copied: Final = self.needed[0] if is_copied and not derived_column(path) else ""
-        """Like ``stored``, but the elements of its lists may have another name."""
+        self.needs_streams: Final = self._needs.row_ids
 
     def of(self, selected: SelectedRows, streams: Streams) -> pa.Array | pa.ChunkedArray:
         """The values of the selected rows. Raises AlderError(CORRUPT)."""
@@ -155,6 +151,6 @@ def _kind(binding: leaf_pb2.ColumnBinding, present: Sequence[str]) -> pa.DataTyp
         if tag != EMPTY_LIST and single_sql_type(tag) == binding.sql_type and len(present) < 2:
             kind = arrow_type(tag)
             if pa.types.is_list(kind):
-                return pa.list_(pa.field(_ELEMENT, kind.value_type))
+                return pa.list_(pa.field(ELEMENT, kind.value_type))
             return kind
     raise Unsupported

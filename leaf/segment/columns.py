@@ -3,7 +3,7 @@
 A scan decodes and caches a *span*: neighbouring pages, up to a hundred thousand rows or so. The
 cache holds the compact form of a span: dictionary codes instead of strings, and integers and
 decimals in the narrowest type that fits the segment. A point lookup reads only its values from the
-stored pages (:mod:`leaf.segment.page_reader`). For types that the compiled loops lack, it decodes
+stored pages (:mod:`leaf.segment.picked_rows`). For types that the compiled loops lack, it decodes
 and caches single pages.
 
 Strings without a dictionary cost much memory. So the first search of a span, or the first read of a
@@ -15,7 +15,6 @@ For aggregations and for scattered rows, a column of numbers or codes is cached 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
-from itertools import filterfalse
 from typing import Final, cast
 
 import numpy as np
@@ -24,7 +23,6 @@ from numpy.typing import NDArray
 
 from alder.arrow_take import take_rows
 from alder_common.arrays.buffers import converted, numbers_of, short_decimal, taken
-from leaf.compiled.page_loops import Malformed
 from leaf.format.page_runs import decode_pages, is_compiled, locate_pages
 from leaf.format.pages import decoding, is_integral, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
@@ -32,7 +30,9 @@ from leaf.format.shredding import value_type
 from leaf.format.string_runs import Strings
 from leaf.indexes.paged import by_page
 from leaf.segment.blocks import SegmentBlocks
-from leaf.segment.page_reader import read_values
+from leaf.segment.descriptions import StoredPart
+from leaf.segment.page_reader import CODES_MARK, TooLarge
+from leaf.segment.picked_rows import PickedRows
 from leaf.segment.raw_blocks import RawColumn
 from leaf.segment.read_counts import may_evict
 
@@ -55,15 +55,15 @@ _INTEGER_TYPES: Final = (pa.int8(), pa.int16(), pa.int32())
 Rows = NDArray[np.int64]
 
 
-class ColumnPages:
+class ColumnPages(StoredPart):
     """Reads the columns of one segment. Thread-safe. Any method may raise AlderError(CORRUPT)."""
 
     def __init__(self, blocks: SegmentBlocks, columns: Mapping[str, ColumnMeta]) -> None:
-        self._blocks = blocks
+        self.blocks = blocks
         self._columns = columns
         self._whole_keys: dict[str, bytes] = {}
         self._compact_types: dict[str, pa.DataType] = {}
-        self._raw_columns: dict[tuple[str, bool], RawColumn] = {}
+        self._raw_columns: dict[str, RawColumn] = {}
         self.batch_rows: Final[dict[str, int]] = {}
         """For wide columns that a scan has cached in halves or quarters of spans, their rows."""
 
@@ -109,7 +109,7 @@ class ColumnPages:
         if end > begin + size or len(rows) * _DENSE_SHARE < len(pages) * meta.page_rows:
             return None
         keys = _span_key(meta, pages), _span_key(meta, _pages_between(meta, begin, begin + size))
-        if self.has_whole(name) or any(map(self._blocks.is_cached, keys)):
+        if self.has_whole(name) or any(map(self.blocks.is_cached, keys)):
             return None
         return self._located(name, pages, rows) if self._is_first_read(name, pages) else None
 
@@ -119,9 +119,9 @@ class ColumnPages:
         if meta.coded or not name.startswith("string:"):
             return False
         key = b"read " + _span_key(meta, pages)
-        if self._blocks.is_cached(key):
+        if self.blocks.is_cached(key):
             return not may_evict()
-        self._blocks.keep(key, True, _NOTE_BYTES)
+        self.blocks.keep(key, True, _NOTE_BYTES)
         return True
 
     def _located(self, name: str, pages: Sequence[int], rows: Rows | range) -> Strings:
@@ -133,10 +133,10 @@ class ColumnPages:
 
     def request(self, names: Iterable[str], rows: Rows | range) -> None:
         """Requests the pages of some rows from object storage, for reading column by column."""
-        if self._blocks.location and len(rows):
+        if self.blocks.location and len(rows):
             metas = (self._columns[name] for name in names if name in self._columns)
             pages = cache(lambda page_rows: np.unique(np.asarray(rows) // page_rows).tolist())
-            self._blocks.request(
+            self.blocks.request(
                 [suffix(one.number, PAGE, page) for one in metas for page in pages(one.page_rows)]
             )
 
@@ -144,14 +144,14 @@ class ColumnPages:
         """Converts values from the compact form to the column's type."""
         meta = self._columns[name]
         if meta.coded:
-            terms, codes = self._blocks.dictionary(name, meta).around(compact)
+            terms, codes = self.blocks.dictionary(name, meta).around(compact)
             return take_rows(terms, codes)
         return converted(compact, value_type(name))
 
     def column(self, name: str, rows: Rows | range) -> list[pa.Array]:
         """Reads a column's values in the given ascending rows."""
         if not (isinstance(rows, range) or len(rows) > _LOOKUP_ROWS_MAX or self.has_whole(name)):
-            return [*self.rows([name], rows).values()]
+            return [self._looked_up(name, rows, as_codes=False)]
         # The strings of a whole column may not fit into one array.
         return [
             self.expanded(name, compact.slice(begin, SPAN_ROWS_MAX))
@@ -173,7 +173,7 @@ class ColumnPages:
 
         def load() -> pa.Array:
             spans = [pages[at : at + step] for at in pages[::step]]
-            cached = [self._blocks.pop_cached(_span_key(meta, one)) for one in spans]
+            cached = [self.blocks.pop_cached(_span_key(meta, one)) for one in spans]
             if is_compiled(self._compact_type(name)) and all(one is None for one in cached):
                 return self._decoded(name, pages)
             parts = [
@@ -182,11 +182,11 @@ class ColumnPages:
             ]
             return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
-        return self._blocks.cached(self._whole_key(name), load, pa.Array.get_total_buffer_size)
+        return self.blocks.cached(self._whole_key(name), load, pa.Array.get_total_buffer_size)
 
     def has_whole(self, name: str) -> bool:
         """True if :meth:`whole` need not decode anything."""
-        return name in self._columns and self._blocks.is_cached(self._whole_key(name))
+        return name in self._columns and self.blocks.is_cached(self._whole_key(name))
 
     def _whole_key(self, name: str) -> bytes:
         if name not in self._whole_keys:
@@ -204,14 +204,14 @@ class ColumnPages:
         return bool(is_dense and self.compact_bytes(name))
 
     def _cached_whole(self, name: str) -> pa.Array | None:
-        return self._blocks.get_cached(self._whole_key(name)) if self.has_whole(name) else None
+        return self.blocks.get_cached(self._whole_key(name)) if self.has_whole(name) else None
 
     def _of_span(self, name: str, begin: int, rows: Rows | range) -> pa.Array:
         """Reads rows of the span that starts at row ``begin``."""
         meta = self._columns[name]
         first, end = int(rows[0]), int(rows[-1]) + 1
         whole = _pages_between(meta, begin, begin + span_rows(meta))
-        pages, values = whole, self._blocks.get_cached(_span_key(meta, whole))
+        pages, values = whole, self.blocks.get_cached(_span_key(meta, whole))
         if values is None:
             pages = _pages_between(meta, first, end)
             if not isinstance(rows, range) and end - first > len(rows):
@@ -231,13 +231,13 @@ class ColumnPages:
             if is_share and end - first == len(rows) and not self.compact_bytes(name):
                 self.batch_rows[name] = len(rows)
             load = partial(self._decoded, name, pages)
-            values = self._blocks.cached(
+            values = self.blocks.cached(
                 _span_key(meta, pages), load, pa.Array.get_total_buffer_size
             )
         return _picked(cast(pa.Array, values), rows, pages.start * meta.page_rows)
 
     def _compact_rows(self, name: str, rows: Rows) -> pa.Array:
-        found = self._looked_up([name], rows, as_codes=True)[name]
+        found = self._looked_up(name, rows, as_codes=self._columns[name].coded)
         with decoding(self._what(name)):
             return self._checked(name, found.cast(self._compact_type(name)))
 
@@ -266,7 +266,7 @@ class ColumnPages:
         meta = self._columns[name]
         stored = [*filter(meta.is_stored, pages)] if meta.gaps else pages
         keys = [suffix(meta.number, PAGE, page) for page in stored]
-        blocks = dict(zip(stored, self._blocks.columns(keys), strict=True))
+        blocks = dict(zip(stored, self.blocks.columns(keys), strict=True))
         rows = [meta.page_rows] * (len(pages) - 1) + [meta.rows_of_page(pages[-1])]
         return [*map(blocks.get, pages)], rows
 
@@ -275,7 +275,7 @@ class ColumnPages:
         meta = self._columns[name]
         if meta.coded:
             codes = numbers_of(compact)
-            if codes.min() < 0 or codes.max() >= self._blocks.dictionary(name, meta).count:
+            if codes.min() < 0 or codes.max() >= self.blocks.dictionary(name, meta).count:
                 raise undecodable(self._what(name), ValueError("a code is not in the dictionary"))
         return compact
 
@@ -292,7 +292,7 @@ class ColumnPages:
             meta = self._columns[name]
             kind = short_decimal(_stored_type(name, meta))
             if meta.coded:
-                kind = _narrowest(0, self._blocks.dictionary(name, meta).count)
+                kind = _narrowest(0, self.blocks.dictionary(name, meta).count)
             elif kind == pa.int64():
                 bounds = meta.bounds
                 if isinstance(bounds.low, int) and isinstance(bounds.high, int):
@@ -300,32 +300,26 @@ class ColumnPages:
             self._compact_types[name] = kind
         return kind
 
-    def rows(self, names: Sequence[str], rows: Rows) -> dict[str, pa.Array]:
-        """Reads the values of some columns in a few ascending rows."""
-        if len(names) > 1:
-            self.request(names, rows)
-        return self._looked_up(names, rows, as_codes=False)
-
-    def _looked_up(self, names: Sequence[str], rows: Rows, as_codes: bool) -> dict[str, pa.Array]:
-        """Like :meth:`rows`. ``as_codes``: the values may be left in the compact form."""
+    def _looked_up(self, name: str, rows: Rows, as_codes: bool) -> pa.Array:
+        """Reads a column's values, or their codes, in a few ascending rows."""
         if not len(rows):
-            return {name: pa.nulls(0, value_type(name)) for name in names}
-        found: dict[str, pa.Array] = {}
-        columns = [[self._raw_column(name, as_codes)] for name in names]
-        with suppress(Malformed):
-            found = read_values(columns, np.array(rows, np.int64))
-        for name in filterfalse(found.__contains__, names):
-            compact = self._of_single_pages(name, rows)
-            with decoding(self._what(name)):
-                found[name] = compact if as_codes else self.expanded(name, compact)
-        return found
+            return pa.nulls(0, value_type(name))
+        picked = CODES_MARK + name if as_codes else name
+        with suppress(TooLarge):
+            if found := PickedRows.of(self, rows).picked((picked,)):
+                return found[picked]
+        compact = self._of_single_pages(name, rows)
+        with decoding(self._what(name)):
+            return compact if as_codes else self.expanded(name, compact)
 
-    def _raw_column(self, name: str, as_codes: bool) -> RawColumn:
-        meta = self._columns[name]
-        key = name, as_codes and meta.coded
-        if key not in self._raw_columns:
-            self._raw_columns[key] = RawColumn(self._blocks, name, meta, key[1])
-        return self._raw_columns[key]
+    def raw_column(self, name: str) -> RawColumn:
+        """Opens any column for the compiled loops."""
+        if name not in self._raw_columns:
+            self._raw_columns[name] = self._open_raw(name)
+        return self._raw_columns[name]
+
+    def _open_raw(self, name: str) -> RawColumn:
+        return RawColumn(self.blocks, name, self._columns.get(name))
 
     def _of_single_pages(self, name: str, rows: Rows) -> pa.Array:
         """Reads rows in the compact form, from pages that are decoded and cached one by one."""
@@ -333,19 +327,19 @@ class ColumnPages:
         numbers, within = np.divmod(rows, meta.page_rows)
         parts = dict(by_page(numbers))
         keys = {page: suffix(meta.number, PAGE, page) for page in parts}
-        pages = dict(zip(parts, self._blocks.get_all_cached([*keys.values()]), strict=True))
+        pages = dict(zip(parts, self.blocks.get_all_cached([*keys.values()]), strict=True))
         if missing := [page for page, values in pages.items() if values is None]:
             decoded, size = self._stored(name, missing), meta.page_rows
             for at, page in enumerate(missing):
                 # A slice would keep the memory of all pages alive.
                 pages[page] = own = pa.concat_arrays([decoded.slice(at * size, size)])
-                self._blocks.keep(keys[page], own, own.get_total_buffer_size())
+                self.blocks.keep(keys[page], own, own.get_total_buffer_size())
         picked = [_picked(pages[page], within[own], 0) for page, own in parts.items()]
         return pa.concat_arrays(picked)
 
     def _what(self, name: str, page: int | None = None) -> str:
         pages = "a page" if page is None else f"page {page}"
-        return self._blocks.what(f"{pages} of column {name!r}")
+        return self.blocks.what(f"{pages} of column {name!r}")
 
 
 _CODES: Final = pa.int32()

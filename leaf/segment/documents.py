@@ -2,13 +2,13 @@
 
 Most rows store only the number of a template, which is JSON text with placeholders for column
 values (:mod:`leaf.segment.template_search`). Their documents are rebuilt by filling in the
-template. The other rows store the full text of their document.
+template. The other rows store the full text of their document. This module builds many documents at
+a time; :mod:`leaf.segment.picked_rows` builds a few.
 """
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
-from itertools import chain
 from typing import Any, Final
 
 import numpy as np
@@ -19,22 +19,13 @@ from numpy.typing import NDArray
 from alder.common_errors import corrupt
 from alder_common.records.row_layout import LAYOUT_START, LAYOUTS
 from leaf.format.document_templates import Slot, Template
-from leaf.format.json_objects import NO_VALUE
-from leaf.format.mixed_templates import mixed_templates
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import TEMPLATES, SegmentMeta
 from leaf.format.typed_documents import TypedTemplate, typed_template
-from leaf.format.value_texts import slot_texts, strings_from
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages
+from leaf.segment.descriptions import DOCUMENTS
 
-DOCUMENTS: Final = "_doc"
-FEW_ROWS_MAX: Final = 1024
-"""Up to this many documents are built one by one. More are built with Arrow."""
-BLOCK_ROWS: Final = 32
-"""Documents of adjacent rows are built and cached in blocks of this many rows."""
-_FEW_VALUES_MAX: Final = 1 << 15
-"""With more values, each column is read only for the rows whose templates need it."""
 _NONE: Final = -1
 Rows = NDArray[np.int64]
 
@@ -56,11 +47,14 @@ class DocumentReader:
         (documents,) = self.of(meta.rows_of_zone(zone))
         return documents
 
-    def as_pushed(self, wanted: Rows | range) -> dict[str, pa.Array]:
-        """The documents of some rows as a tailer sent them: a typed row has only its layout."""
+    def as_pushed(self, wanted: Rows | range) -> dict[str, pa.Array] | None:
+        """The documents as a tailer sent them: a typed row has only its layout.
+
+        Returns None if the segment has no typed rows.
+        """
         meta = self._columns.get(TEMPLATES)
         if meta is None or not any(isinstance(one, TypedTemplate) for one in self._templates):
-            return {DOCUMENTS: pa.concat_arrays(self.of(wanted))}
+            return None
         rows = np.arange(wanted.start, wanted.stop) if isinstance(wanted, range) else wanted
         terms = self._blocks.terms(TEMPLATES, meta)
         layouts = pc.if_else(pc.starts_with(terms, LAYOUT_START), terms, None).dictionary_encode()
@@ -74,66 +68,11 @@ class DocumentReader:
         """Reads the documents of the given rows, which must be ascending."""
         if TEMPLATES not in self._columns:
             return self._pages.column(DOCUMENTS, rows)
-        if not isinstance(rows, range) and len(rows) <= FEW_ROWS_MAX:
-            return [self._scattered(rows)]
         numbers = np.arange(rows.start, rows.stop) if isinstance(rows, range) else rows
         return [self._made(numbers[at : at + PAGE_ROWS]) for at in range(0, len(rows), PAGE_ROWS)]
 
-    def _scattered(self, rows: Rows) -> pa.Array:
-        if len(rows) >= BLOCK_ROWS // 2 and rows[-1] - rows[0] < 2 * len(rows):
-            return self._of_neighbours(rows)
-        return self._few(rows)
-
-    def _of_neighbours(self, rows: Rows) -> pa.Array:
-        """Reads the documents of rows that are close together, such as the newest rows.
-
-        The documents are built and cached in groups of BLOCK_ROWS consecutive rows.
-        """
-        first = int(rows[0]) // BLOCK_ROWS * BLOCK_ROWS
-        begins = range(first, int(rows[-1]) + 1, BLOCK_ROWS)
-        keys = [b"documents:%d" % begin for begin in begins]
-        blocks = [self._blocks.get_cached(key) for key in keys]
-        if any(block is None for block in blocks):
-            end = min(begins[-1] + BLOCK_ROWS, self._columns[TEMPLATES].rows)
-            made = self._few(np.arange(first, end))
-            for place, key in enumerate(keys):
-                # Copy, because a slice would keep the memory of all blocks alive.
-                blocks[place] = block = pa.concat_arrays(
-                    [made.slice(place * BLOCK_ROWS, BLOCK_ROWS)]
-                )
-                self._blocks.keep(key, block, block.nbytes)
-        return pa.concat_arrays(blocks).take(pa.array(rows - first))
-
-    def _few(self, rows: Rows) -> pa.Array:
-        """Builds a few documents from one read of all columns that any of them needs."""
-        if not len(rows):
-            return pa.nulls(0, pa.string())
-        codes = pa.concat_arrays(self._pages.compact(TEMPLATES, rows)).to_pylist()
-        used = {code: at for at, code in enumerate(dict.fromkeys(codes))}
-        names = [*dict.fromkeys(chain(*map(self._needs, used)))]
-        if len(rows) * len(names) > _FEW_VALUES_MAX:
-            return self._made(rows)
-        values, choices = self._pages.rows(names, rows), np.array([*map(used.get, codes)])
-        templates = [None if code is None else self.template(code) for code in used]
-        plain = [one if isinstance(one, Template) else NO_VALUE for one in templates]
-        filler = mixed_templates(frozenset(plain))
-        with self._using():
-            written = {slot: slot_texts(slot, values[slot.column]) for slot in filler.slots}
-            texts = filler.fill(plain, choices, written)
-            for at, template in enumerate(templates):
-                if isinstance(template, TypedTemplate):
-                    mask = pa.array(choices == at)
-                    own = {name: values[name] for name in template.columns if name in values}
-                    if len(used) > 1:
-                        own = {name: one.filter(mask) for name, one in own.items()}
-                    made = strings_from(template.join(own, mask.true_count), None)
-                    texts = pc.replace_with_mask(texts, mask, made)
-        return pc.coalesce(texts, values[DOCUMENTS]) if DOCUMENTS in values else texts
-
-    def _needs(self, code: int | None) -> Sequence[str]:
-        """The columns of a template. ``code`` is None for a document that is stored as text."""
-        names = [DOCUMENTS] if code is None else self.template(code).columns
-        return [name for name in names if name in self._columns]
+    def _needs(self, code: int) -> Sequence[str]:
+        return [name for name in self.template(code).columns if name in self._columns]
 
     @cached_property
     def _templates(self) -> list[Template | TypedTemplate]:

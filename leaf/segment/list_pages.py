@@ -5,8 +5,7 @@ A scan caches the JSON that it has restored, so only the first one pays for that
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import groupby, pairwise
-from typing import Final
+from itertools import pairwise
 
 import numpy as np
 import pyarrow as pa
@@ -16,12 +15,10 @@ from alder_common.catalog.members import LIST, list_path
 from leaf.format.pages import PAGE_ROWS, decoding
 from leaf.format.segment_meta import SegmentMeta
 from leaf.format.shredding import run_bounds, table_of
-from leaf.format.skeletons import placeholder, restored, restored_rows, restored_without_columns
+from leaf.format.skeletons import placeholder, restored
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages, Rows
-
-_FEW_BYTES_MAX: Final = 32 << 10
-"""Skeletons up to this total size are filled in faster by Python than by Arrow."""
+from leaf.segment.raw_blocks import RawColumn
 
 
 class ListPages(ColumnPages):
@@ -35,12 +32,18 @@ class ListPages(ColumnPages):
             for field in meta.lists
         }
 
-    def _looked_up(self, names: Sequence[str], rows: Rows, as_codes: bool) -> dict[str, pa.Array]:
-        found = super()._looked_up(names, rows, as_codes)
-        for name in filter(self._filling.__contains__, names if len(rows) else ()):
-            with decoding(self._what(name)):
-                found[name] = self._restored_rows(name, rows, pa.concat_arrays([found[name]]))
-        return found
+    def _open_raw(self, name: str) -> RawColumn:
+        column, (tag, _, path) = super()._open_raw(name), name.partition(":")
+        column.fillers = self._filling.get(name)
+        if column.meta and tag == LIST:
+            column.starts = self._starts[path]
+            if column.starts and column.meta.page_rows != PAGE_ROWS:
+                column.facts = ()
+        return column
+
+    def _of_single_pages(self, name: str, rows: Rows) -> pa.Array:
+        found = super()._of_single_pages(name, rows)
+        return self._restored(name, rows, found) if name in self._filling else found
 
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
         found = super()._decoded(name, pages)
@@ -49,18 +52,6 @@ class ListPages(ColumnPages):
         size = self._columns[name].page_rows
         rows = (np.asarray(pages)[:, None] * size + np.arange(size)).ravel()
         return self._restored(name, rows[: len(found)], found)
-
-    def _restored_rows(self, name: str, rows: Rows, texts: pa.Array) -> pa.Array:
-        """Restores the rows of a point lookup."""
-        if texts.nbytes > _FEW_BYTES_MAX:
-            return self._restored(name, rows, texts)
-        if (found := restored_without_columns(texts)) is not None:
-            return found
-        columns: dict[str, pa.Array] = {}
-        for _, same in groupby(self._member_rows(name, rows), lambda one: id(one[1])):
-            members, elements = zip(*same, strict=True)
-            columns |= self.rows(members, elements[0])
-        return restored_rows(texts, columns)
 
     def _restored(self, name: str, rows: Rows, texts: pa.Array) -> pa.Array:
         parts = []
@@ -74,7 +65,7 @@ class ListPages(ColumnPages):
     def _present(self, name: str, rows: Rows) -> pa.Array:
         """The non-null values of some rows: as codes, if there are more of them than terms."""
         values, meta = pa.concat_arrays(self.compact(name, rows)).drop_null(), self._columns[name]
-        if meta.coded and (terms := self._blocks.dictionary(name, meta)).count < len(values):
+        if meta.coded and (terms := self.blocks.dictionary(name, meta)).count < len(values):
             return pa.DictionaryArray.from_arrays(values, terms.whole(), safe=False)
         return self.expanded(name, values)
 
@@ -92,7 +83,7 @@ class ListPages(ColumnPages):
             begins, ends, at = np.empty_like(rows), np.empty_like(rows), 0
             while at < len(rows):
                 zone = int(zones[at])
-                offsets = self._blocks.cached(
+                offsets = self.blocks.cached(
                     f"offsets {zone}:{path}".encode(),
                     partial(self._zone_offsets, path, zone),
                     lambda array: array.nbytes,

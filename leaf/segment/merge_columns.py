@@ -20,7 +20,7 @@ from alder.arrow_take import take_rows
 from alder_common.arrays.json_tokens import offsets_of, ranges
 from alder_common.sql.spellings import NONE, Spellings, spellings_of
 from leaf.format import dictionary
-from leaf.format.pages import decode_page
+from leaf.format.page_runs import decode_pages
 from leaf.format.segment_meta import TEMPLATES, Block, ColumnMeta
 from leaf.format.shredding import value_type
 from leaf.indexes.base import Part, PartwiseKind
@@ -295,13 +295,10 @@ def decoded_pages(name: str, part: ColumnPart, what: str) -> pa.Array:
     if part.meta is None:
         return pa.array([], pa.int32())
     kind = pa.int32() if part.meta.coded else value_type(name)
-    pages = []
-    for page, data in sorted((part.pages or {}).items()):
-        if not part.meta.is_stored(page):
-            pages.append(pa.nulls(part.meta.rows_of_page(page), kind))
-        else:
-            pages.append(decode_page(data, kind, what))
-    return pa.concat_arrays(pages) if pages else pa.array([], kind)
+    pages = sorted((part.pages or {}).items())
+    stored = [data if part.meta.is_stored(page) else None for page, data in pages]
+    rows = [part.meta.rows_of_page(page) for page, _ in pages]
+    return decode_pages(stored, rows, kind, what) if pages else pa.array([], kind)
 
 
 def _terms(part: ColumnPart, what: str) -> pa.Array:

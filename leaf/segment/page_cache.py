@@ -13,6 +13,7 @@ from alder_common.telemetry.metrics import Cache
 
 ENTRY_BYTES: Final = 2048
 """About what the key and the Python objects of an entry take. Its data is often smaller."""
+_PAGE_BYTES: Final = 16 << 10
 
 
 class PageCache(LruCache[Hashable, object]):
@@ -24,6 +25,16 @@ class PageCache(LruCache[Hashable, object]):
     def __init__(self, bytes_max: int, name: Cache | None = None) -> None:
         super().__init__(bytes_max, name)
         self._scopes = itertools.count()
+        self._missed: set[int] = set()
+
+    def was_missed(self, key: int) -> bool:
+        """Notes a miss of a page. True if it is among the recent misses, as many as would fit."""
+        if key in self._missed:
+            return True
+        if len(self._missed) * _PAGE_BYTES > self.size_max:
+            self._missed.clear()
+        self._missed.add(key)
+        return False
 
     def scope(self) -> int:
         """A new number that is unique within this cache, for use as a key prefix."""

@@ -1,172 +1,264 @@
-"""Reads single values from stored pages, without decoding the rest of those pages.
+"""Runs the compiled loops that read single values from pages, and loads the blocks that they miss.
 
-One call of a compiled loop serves any number of columns and segments. A *position* is the index of
-a segment, shifted by ROW_BITS, plus a row of that segment.
+One call of a loop serves any number of columns, segments and chunks of the live tail
+(:mod:`leaf.compiled.value_source`). A *position* is the index of such a part, shifted by ROW_BITS,
+plus a row of it.
 """
 
+import ctypes
+import threading
 from array import array
-from collections.abc import Iterable, Sequence, Sized
-from itertools import chain
-from operator import attrgetter
-from typing import Final
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple, Protocol
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.compiled import page_source
-from leaf.compiled.page_loops import Malformed, integers, run, zeros
-from leaf.compiled.page_source import BLOCK_BITS, PAGE_BITS, ROW_BITS
-from leaf.segment.raw_blocks import RawColumn, fetch
+from alder_common.fragments.derived_columns import derived_column
+from leaf.compiled import fetch_source as loop
+from leaf.compiled import value_source
+from leaf.compiled.fetch_source import OUTPUT_WORDS
+from leaf.compiled.library import LIBRARY
+from leaf.compiled.page_loops import zeros
+from leaf.compiled.value_source import ADDRESS, HITS, MISS_WORDS, MISSED, MISSES, MISSES_MAX
+from leaf.format.segment_meta import TEMPLATES
+from leaf.format.shredding import value_type
+from leaf.segment import descriptions, raw_blocks
+from leaf.segment.descriptions import (
+    JSON_MARK,
+    OBJECT_SLOT_MARK,
+    SEARCHED_MARK,
+    SLOT_MARK,
+    Part,
+    Parts,
+    StoredPart,
+    name_of,
+    number_of,
+)
+from leaf.segment.page_cache import ENTRY_BYTES, PageCache
+from leaf.segment.read_counts import note_cached
 
 Positions = NDArray[np.int64]
-Column = Sequence[RawColumn]
-"""One column in each segment."""
-type _Located = tuple[list[bytes], array[int], array[int], array[int]]
-"""For each run of values its page, address and end, and the index of each value in its page."""
+Miss = tuple[int, int, int]
+"""The index of a part, the number of a name, and a row or another thing that a loop lacks."""
 
-VALUES_MAX: Final = 1 << 19
-_PAGES_MAX: Final = 1 << 11
-_TEXT_BYTES_MAX: Final = 64 << 20
-"""These bound the memory of one read."""
-_STRING_BYTES: Final = 64
-_ELEMENTS: Final = 8
-"""First guesses at the size of a string and of a list."""
-_FACTS: Final = attrgetter("facts")
-_LIST_HEAD_BYTES: Final = 4
-_PAGE_MASK: Final = (1 << PAGE_BITS) - 1
-_STRING: Final = pa.string()
-_BOOL: Final = pa.bool_()
-_DATE: Final = pa.date32()
+CODES_MARK: Final = "#"
+ELEMENTS_MARK: Final = "@"
+"""With these, a name stands for a column's codes, or for the elements of a column of lengths."""
+ELEMENT: Final = "l"
+"""What the engine calls the elements of a list in Arrow."""
+BRIEF_VALUES: Final = 1 << 12
+"""To read more values may take long."""
+_MARKED: Final = {CODES_MARK: loop.WIDE, ELEMENTS_MARK: loop.ELEMENTS, JSON_MARK: loop.JSON}
+_SUPPLIED: Final = JSON_MARK, SLOT_MARK, OBJECT_SLOT_MARK
+_KINDS: Final = {
+    **dict.fromkeys([pa.int64(), pa.float64(), pa.timestamp("us")], loop.WIDE),
+    pa.date32(): loop.NARROW,
+    pa.bool_(): loop.BITS,
+    pa.string(): loop.TEXT,
+}
+_FIRST_BYTES: Final = 16 << 10
+_VALUE_BYTES: Final = 24
+"""First guesses at the size of a result."""
+_BRIEF_BYTES: Final = 1 << 20
+_BYTES_MAX: Final = 32 << 20
+_HELD_BYTES_MAX: Final = 64 << 20
+"""These bound the memory of one fetch: its result, and the blocks that it has loaded."""
+_RUN: Final = zeros(value_source.RUN_WORDS)
+_NO_CACHE: Final = PageCache(0)
 
 
-def read_values(columns: Iterable[Column], positions: Positions) -> dict[str, pa.Array]:
-    """The values at one or more positions by name, of the columns that the loops can read.
+class Work(Protocol):
+    """Learns of work before it starts, and may refuse it (``Cancellation`` of the engine)."""
 
-    Raises Malformed, also for too many values, and AlderError(CORRUPT).
+    def check(self) -> None: ...
+    def may_take_long(self) -> None: ...
+    def will_read(self, blocks: int) -> None: ...
+
+
+class AnyWork:
+    """Implements Work for a caller that has announced its work itself."""
+
+    def _allow(self, blocks: int = 0) -> None:
+        pass
+
+    check = may_take_long = will_read = _allow
+
+
+class Unreadable(Exception):
+    """The loops can't read a column in some part. Readers in Python can, or report its damage."""
+
+    def __init__(self, column: str = "") -> None:
+        self.column: Final = column
+
+
+class TooLarge(Exception):
+    """The values of some rows should be streamed, and not be held in memory."""
+
+
+class _Misses(threading.local):
+    def __init__(self) -> None:
+        self.words = zeros(MISSES_MAX * MISS_WORDS)
+
+
+_MISSES: Final = _Misses()
+
+
+class Outputs(NamedTuple):
+    """The names that a fetch can write, their Arrow types, and its instructions."""
+
+    names: Sequence[str]
+    kinds: Sequence[pa.DataType]
+    words: array[int]
+
+
+def type_of(name: str) -> pa.DataType:
+    """The Arrow type in which a column, or a marked name, is fetched."""
+    if name[0] in _MARKED:
+        return pa.string() if name[0] == JSON_MARK else pa.int64()
+    kind = value_type(name)
+    return pa.list_(pa.field(ELEMENT, kind.value_type)) if pa.types.is_list(kind) else kind
+
+
+@lru_cache(1 << 10)
+def outputs_of(names: tuple[str, ...]) -> Outputs:
+    """Prepares a fetch. It leaves out derived columns, and types that the loops lack."""
+    known, kinds, words = [], [], zeros(0)
+    for name in names:
+        output, kind = zeros(OUTPUT_WORDS), type_of(name)
+        element = kind.value_type if pa.types.is_list(kind) else kind
+        source = name[1:] if name[0] in (CODES_MARK, ELEMENTS_MARK) else name
+        is_derived = name[0] not in _MARKED and derived_column(name.partition(":")[2])
+        if element in _KINDS and not is_derived:
+            output[loop.SOURCE], output[loop.TEMPLATES] = number_of(source), number_of(TEMPLATES)
+            output[loop.KIND] = _MARKED.get(name[0], _KINDS[element])
+            output[loop.ARE_LISTS] = element is not kind
+            known.append(name)
+            kinds.append(kind)
+            words += output
+    return Outputs(known, kinds, words)
+
+
+class PageReader:
+    """Reads values of some parts, on one thread. ``held`` keeps the blocks that it has loaded.
+
+    Methods raise Unreadable, AlderError(CORRUPT), and what ``work`` raises.
     """
-    numbers, strings, found = list[Column](), list[Column](), {}
-    for own in columns:
-        if not all(map(_FACTS, own)):
-            continue
-        if type(kind := own[0].kind) is pa.ListType:
-            found[own[0].name] = _read_lists(own, kind, positions)
+
+    def __init__(self, work: Work, words: array[int] = _RUN) -> None:
+        """``words``: what the run begins with."""
+        self.work: Final = work
+        self.run = run = words[:]
+        self.parts: list[Part] = []
+        self.held: dict[int, tuple[bytes]] = {}
+        self.cache, self.has_remote = _NO_CACHE, False
+        self._facts, self._misses = zeros(0), _MISSES.words
+        run[ADDRESS], run[MISSES] = run.buffer_info()[0], self._misses.buffer_info()[0]
+        run[value_source.HELD], run[value_source.CACHE] = id(self.held), id(_NO_CACHE.entries)
+
+    def extend(self, parts: Parts) -> bool:
+        """Adds parts. False if they have another cache than the earlier ones."""
+        if parts.cache is not None and parts.cache is not self.cache:
+            if self.cache is not _NO_CACHE:
+                return False
+            self.cache, self.run[value_source.CACHE] = parts.cache, id(parts.cache.entries)
+        self.parts += parts.parts
+        self._facts.frombytes(parts.facts)
+        self.run[value_source.PARTS] = self._facts.buffer_info()[0]
+        return True
+
+    def fetch(
+        self, outputs: Outputs, positions: Positions, supply: Callable[[Sequence[Miss]], None]
+    ) -> list[pa.Array]:
+        """The values at one or more contiguous positions. Also raises TooLarge.
+
+        ``supply`` adds the texts that the loop asks for to ``held``.
+        """
+        run, words, count, rows = self.run, outputs.words[:], len(outputs.names), len(positions)
+        if rows * count > BRIEF_VALUES:
+            self.work.may_take_long()
+        fetch, hits = LIBRARY.functions[loop.fetch,], run[HITS]
+        wanted = run[ADDRESS], words.buffer_info()[0], count, positions.ctypes.data, rows
+        data = bytearray(max(_FIRST_BYTES, rows * count * _VALUE_BYTES))
+        while True:
+            run[HITS] = 0
+            size = fetch(*wanted, ctypes.addressof(ctypes.c_char.from_buffer(data)), len(data))
+            cached, run[HITS] = run[HITS], hits
+            if size > _BYTES_MAX:
+                raise TooLarge
+            if size > _BRIEF_BYTES:
+                self.work.may_take_long()
+            if run[MISSED]:
+                self.work.check()
+                if sum([len(block) for (block,) in self.held.values()]) > _HELD_BYTES_MAX:
+                    raise Unreadable
+                supply(self.load_missed())
+            elif size <= len(data):
+                break
+            if size > len(data):
+                data = bytearray(2 * size)
+        if cached:
+            self.cache.count_hits(cached)
+            stored = (one for one in self.parts if isinstance(one, StoredPart))
+            note_cached(next(stored).blocks.scope, cached)
+        del data[size:]
+        whole = pa.py_buffer(data)
+        return [
+            _array(kind, rows, whole, words[at : at + OUTPUT_WORDS])
+            for kind, at in zip(outputs.kinds, range(0, len(words), OUTPUT_WORDS), strict=True)
+        ]
+
+    def load_missed(self) -> list[Miss]:
+        """Loads what the last call has missed, other than hidden rows and texts: returns these."""
+        words = iter(self._misses[: MISS_WORDS * self.run[MISSED]])
+        left = []
+        blocks: dict[int, raw_blocks.RawColumn] = {}
+        for miss in dict.fromkeys(zip(words, words, words, strict=True)):
+            part, number, what = self.parts[miss[0]], miss[1], miss[2]
+            if what == value_source.HIDDEN or (what >= 0 and name_of(number)[0] in _SUPPLIED):
+                left.append(miss)
+            elif what == value_source.FAILED:
+                raise Unreadable(_column_of(number))
+            elif not isinstance(part, StoredPart):
+                key = descriptions.description_key(part, number, what)
+                part.described[key] = descriptions.describe_in_memory(part, name_of(number))
+            elif what >= 0:
+                column = part.raw_column(_column_of(number))
+                blocks[column.key ^ what] = column
+            else:
+                self._describe(part, number, what)
+        if blocks:
+            self.work.will_read(len(blocks))
+            loaded = raw_blocks.load(blocks.values(), blocks)
+            self.held.update(zip(loaded, zip(loaded.values()), strict=True))
+        return left
+
+    def _describe(self, part: StoredPart, number: int, what: int) -> None:
+        self.work.will_read(1)
+        self.has_remote |= bool(part.blocks.location)
+        if what == value_source.COLUMN:
+            description = descriptions.describe_stored(part.raw_column(_column_of(number)))
         else:
-            (strings if kind == _STRING else numbers).append(own)
-    return found | _read(numbers, strings, positions) if numbers or strings else found
+            path, code = name_of(number)[1:], value_source.FIRST_TEMPLATE - what - 1
+            description = descriptions.describe_template(part, path, code)
+        key = descriptions.description_key(part, number, what)
+        self.held[key] = (description,)
+        self.cache.put(key, description, len(description) + ENTRY_BYTES // 8, owner=part.blocks)
 
 
-def _read(
-    numbers: Sequence[Column], strings: Sequence[Column], positions: Positions
-) -> dict[str, pa.Array]:
-    """Reads numbers, and then strings. Raises Malformed, also for too many."""
-    every, known = [*numbers, *strings], {}
-    columns = [*chain(*every)]
-    facts = integers(b"".join(map(_FACTS, columns)))
-    count, width, first = len(positions), len(every), len(numbers)
-    cells, segments = count * width, len(columns) // width
-    addresses = zeros(cells)
-    ends, places, values = addresses[:], addresses[:], addresses[:]
-    valid = bytearray(cells)
-    located = addresses, ends, places, facts, positions, values, valid, count, segments
-    if first or page_source.CODES in facts[:: page_source.FACTS]:
-        runs = run(page_source.locate, *located, 0, width, 0)
-        arrays = _pages(columns, addresses[:runs]), addresses, ends, places
-        run(page_source.pick_numbers, values, values, valid, *arrays, facts, runs)
-    if strings:
-        runs = run(page_source.locate, *located, first, width, 1)
-        arrays = _pages(columns, addresses[:runs]), addresses, ends, places
-        starts, text = _pick_strings(valid, arrays, first * count, cells)
-    for at, column in enumerate(columns[::segments]):
-        begin, end, kind = at * count, (at + 1) * count, column.kind
-        bitmap = _packed(valid[begin:end]) if valid.find(0, begin, end) >= 0 else None
-        if at < first:
-            buffers = [_numbers(values[begin:end], kind)]
-        else:
-            buffers = [starts.slice(4 * (at - first) * count, 4 * count + 4), text]
-        known[column.name] = pa.Array.from_buffers(kind, count, [bitmap, *buffers])
-    return known
+def _column_of(number: int) -> str:
+    return name_of(number).removeprefix(SEARCHED_MARK)
 
 
-def _read_lists(columns: Sequence[RawColumn], kind: pa.ListType, positions: Positions) -> pa.Array:
-    """Reads a column of lists. Raises Malformed, also if there are too many elements."""
-    are_strings = kind.value_type == _STRING
-    own, located = open_lists(columns, positions, are_strings)
-    runs, total = len(located[0]), len(located[3])
-    present = bytearray(total + 1)
-    if not total:
-        child = pa.nulls(0, kind.value_type)
-        return pa.Array.from_buffers(kind, len(positions), own, children=[child])
-    if are_strings:
-        buffers = [*_pick_strings(present, located, 0, total)]
-    else:
-        values, facts = zeros(total), integers(b"".join(map(_FACTS, columns)))
-        run(page_source.pick_numbers, values, values, present, *located, facts, runs)
-        buffers = [_numbers(values, kind.value_type)]
-    child = pa.Array.from_buffers(kind.value_type, total, [_bitmap(present[:total]), *buffers])
-    return pa.Array.from_buffers(kind, len(positions), own, children=[child])
-
-
-def open_lists(
-    columns: Sequence[RawColumn], positions: Positions, are_strings: bool
-) -> tuple[list[pa.Buffer | None], _Located]:
-    """The buffers of some lists, and where their elements are. Raises Malformed.
-
-    In a column of lists, these are in the same pages. A column of lengths gives their positions.
-    """
-    if not all(map(_FACTS, columns)):
-        raise Malformed
-    count, facts = len(positions), integers(b"".join(map(_FACTS, columns)))
-    addresses, ends, places, valid = zeros(count), zeros(count), zeros(count), bytearray(count)
-    located = addresses, ends, places, facts, positions, places, valid, count, len(columns)
-    runs = run(page_source.locate, *located, 0, 1, int(are_strings))
-    pages, offsets = _pages(columns, addresses[:runs]), bytearray(4 * count + 4)
-    element_ends, elements, total = zeros(runs), zeros(0), _ELEMENTS * count
-    head, firsts = _LIST_HEAD_BYTES * isinstance(columns[0].kind, pa.ListType), zeros(runs)
-    for at, address in enumerate(() if head else addresses[:runs]):
-        if before := columns[segment := address >> BLOCK_BITS].starts:
-            firsts[at] = (segment << ROW_BITS) + before[address & _PAGE_MASK]
-    while total > len(elements):
-        if total > VALUES_MAX:
-            raise Malformed
-        elements, starts = zeros(total), firsts[:]
-        opened = offsets, valid, starts, element_ends, elements, pages, ends, places
-        total = run(page_source.open_lists, *opened, runs, total, head)
-    pages = [page[start:] for page, start in zip(pages, starts, strict=True)]
-    buffers = [_bitmap(valid), pa.py_buffer(offsets)]
-    return buffers, (pages, addresses, element_ends, elements[:total])
-
-
-def _pages(columns: Sequence[RawColumn], addresses: Sequence[int]) -> list[bytes]:
-    if len(addresses) > _PAGES_MAX and len(set(addresses)) > _PAGES_MAX:
-        raise Malformed
-    return fetch(columns, addresses)
-
-
-def _pick_strings(
-    valid: bytearray, located: Sequence[Sized], first: int, end: int
-) -> tuple[pa.Buffer, pa.Buffer]:
-    """The offsets and the text of the values from ``first`` to ``end``."""
-    offsets, text = bytearray(4 * (end - first + 1)), bytearray()
-    size, runs = (end - first + 1) * _STRING_BYTES, len(located[0])
-    while size > len(text):
-        if size > _TEXT_BYTES_MAX:
-            raise Malformed
-        text = bytearray(size)
-        size = run(page_source.pick_strings, text, offsets, valid, *located, first, runs, size)
-    del text[size:]
-    return pa.py_buffer(offsets), pa.py_buffer(text)
-
-
-def _numbers(values: array[int], kind: pa.DataType) -> pa.Buffer:
-    if kind == _BOOL:
-        return _packed(np.asarray(values))
-    return pa.py_buffer(np.asarray(values).astype(np.int32) if kind == _DATE else values)
-
-
-def _bitmap(valid: bytearray) -> pa.Buffer | None:
-    return _packed(valid) if 0 in valid else None
-
-
-def _packed(flags: bytearray | Positions) -> pa.Buffer:
-    return pa.py_buffer(np.packbits(np.asarray(flags), bitorder="little"))
+def _array(kind: pa.DataType, rows: int, whole: pa.Buffer, output: Sequence[int]) -> pa.Array:
+    _, form, are_lists, _, nulls, bitmap, data, strings, end, cells, list_bitmap, offsets = output
+    buffers = [whole[bitmap:data] if nulls else None, whole.slice(data, strings - data)]
+    if form >= loop.TEXT:
+        buffers.append(whole.slice(strings, end - strings))
+    if not are_lists:
+        return pa.Array.from_buffers(kind, rows, buffers)
+    elements = pa.Array.from_buffers(kind.value_type, cells, buffers)
+    own = [whole[list_bitmap:offsets] if nulls else None, whole[offsets:bitmap]]
+    return pa.Array.from_buffers(kind, rows, own, children=[elements])

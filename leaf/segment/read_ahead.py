@@ -26,7 +26,7 @@ from leaf.remote.reading import (
     request_blocks,
 )
 from leaf.segment.blocks import SegmentBlocks
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.reader import Segment
 
 WINDOW_BYTES: Final = HELD_BYTES_MAX // 2

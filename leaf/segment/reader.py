@@ -5,10 +5,10 @@ leaf's cache.
 """
 
 import weakref
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from types import MappingProxyType
 from typing import Final
 
 import numpy as np
@@ -24,6 +24,7 @@ from leaf.format.frame import payload_bytes
 from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import TEMPLATES, Index, SegmentMeta
 from leaf.format.string_runs import Strings
+from leaf.format.typed_documents import TypedTemplate
 from leaf.format.zonemap import Zone, Zones
 from leaf.indexes.base import ColumnIndex
 from leaf.indexes.sparse import SparseIndex
@@ -33,9 +34,12 @@ from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import first_row_ids
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import SPAN_ROWS_MAX, ColumnPages, span_rows
-from leaf.segment.documents import DOCUMENTS, DocumentReader
+from leaf.segment.descriptions import DOCUMENTS, StoredPart
+from leaf.segment.documents import DocumentReader
 from leaf.segment.list_pages import ListPages
 from leaf.segment.page_cache import PageCache
+from leaf.segment.page_reader import TooLarge
+from leaf.segment.picked_rows import JSON_ROWS_MAX, WHOLE_DOCUMENTS, PickedRows
 from leaf.segment.raw_blocks import RawColumn
 from leaf.segment.sparse_pages import SparseColumns, SparsePages
 from leaf.segment.stored_members import SegmentMembers
@@ -86,19 +90,15 @@ class _Lease:
     def __del__(self) -> None:
         if (segment := self._segment()) is not None:
             vars(segment).pop("_opened", None)
-            vars(segment).pop("raw_columns", None)
 
 
-class Segment(SegmentSummary):
+class Segment(SegmentSummary, StoredPart):
     """A sealed segment. Thread-safe; calls may block on I/O.
 
     All that its summary lacks is made on demand, and counts towards the page cache.
 
     Methods that take a column name require that the segment has that column (see :meth:`has`).
     """
-
-    raw_columns: Mapping[str, RawColumn] = MappingProxyType({})
-    """The results of :meth:`raw_column` so far."""
 
     @cached_property
     def _opened(self) -> _Opened:
@@ -185,12 +185,7 @@ class Segment(SegmentSummary):
 
     def raw_column(self, name: str) -> RawColumn:
         """Opens any column for the compiled loops. Raises AlderError(CORRUPT)."""
-        opened = self._opened
-        found = RawColumn.of(self.blocks, name, opened.stored)
-        if name == DOCUMENTS or (found.meta is None and name in opened.columns):
-            found.facts = b""  # Its values are made from other columns.
-        self.raw_columns = {**self.raw_columns, name: found}
-        return found
+        return self._opened.pages.raw_column(name)
 
     def zones(self, column: str) -> Zones:
         """The zone map of a column. Raises AlderError(CORRUPT)."""
@@ -286,10 +281,9 @@ class Segment(SegmentSummary):
         """
         return self._opened.documents.zone(zone)
 
-    def template(self, number: int) -> Template | None:
-        """A document template; None if it is the layout of typed rows. Raises CORRUPT."""
-        found = self._opened.documents.template(number)
-        return found if isinstance(found, Template) else None
+    def template(self, number: int) -> Template | TypedTemplate:
+        """The template with this code in the column TEMPLATES. Raises AlderError(CORRUPT)."""
+        return self._opened.documents.template(number)
 
     def tables(self) -> Iterator[pa.Table]:
         """Yields all rows with all their columns, in tables of a few thousand rows each.
@@ -311,14 +305,25 @@ class Segment(SegmentSummary):
         self._opened.pages.request(names, rows)
         read = ((one, self.column(one, rows)) for one in names if one not in (DOCUMENTS, TEMPLATES))
         columns = {name: one for name, one in read if one.null_count < len(one)}
-        return pa.table(columns | self._opened.documents.as_pushed(rows))
+        typed = self._opened.documents.as_pushed(rows)
+        return pa.table(columns | (typed or {DOCUMENTS: self.column(DOCUMENTS, rows)}))
 
     def column(self, name: str, rows: Rows | range | None) -> pa.ChunkedArray:
         """Reads a column's values in the given ascending rows, or in all rows if ``rows`` is None.
 
         Raises AlderError(CORRUPT).
         """
-        rows = range(self.rows) if rows is None else rows
+        if name == DOCUMENTS and isinstance(rows, np.ndarray) and 0 < len(rows) <= JSON_ROWS_MAX:
+            with suppress(TooLarge):
+                return pa.chunked_array(
+                    [*PickedRows.of(self, rows).values((WHOLE_DOCUMENTS,)).values()]
+                )
+        return self.unpicked(name, range(self.rows) if rows is None else rows)
+
+    def unpicked(self, name: str, rows: Rows | range) -> pa.ChunkedArray:
+        """Like :meth:`column`, but it builds documents with Arrow, however few they are."""
+        if not self.has(name):
+            return pa.chunked_array([pa.nulls(len(rows), column_type(name))])
         chunks = (
             self._opened.documents.of(rows)
             if name == DOCUMENTS

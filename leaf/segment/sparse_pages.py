@@ -20,6 +20,7 @@ from leaf.format.zonemap import Zone, Zones, zone_of
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages, Rows
 from leaf.segment.list_pages import ListPages
+from leaf.segment.raw_blocks import RawColumn
 
 
 class SparseColumns(Mapping[str, ColumnMeta]):
@@ -129,11 +130,16 @@ class SparsePages(ListPages):
             return super().compact(name, rows)
         return [converted(self._spread(name, rows), self._compact_type(name))]
 
-    def _looked_up(self, names: Sequence[str], rows: Rows, as_codes: bool) -> dict[str, pa.Array]:
-        sparse = {name: self._spread(name, rows) for name in names if self._sparse.is_sparse(name)}
-        return (
-            super()._looked_up([one for one in names if one not in sparse], rows, as_codes) | sparse
-        )
+    def _looked_up(self, name: str, rows: Rows, as_codes: bool) -> pa.Array:
+        is_sparse = self._sparse.is_sparse(name)
+        return self._spread(name, rows) if is_sparse else super()._looked_up(name, rows, as_codes)
+
+    def _open_raw(self, name: str) -> RawColumn:
+        if not self._sparse.is_sparse(name):
+            return super()._open_raw(name)
+        column = RawColumn(self.blocks, name, None)
+        column.facts = ()
+        return column
 
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
         if not self._sparse.is_sparse(name):

@@ -34,7 +34,7 @@ class SegmentSummary:
 
     def __init__(self, blocks: SegmentBlocks) -> None:
         """Reads the segment's metadata. Raises AlderError(CORRUPT) if it is damaged or missing."""
-        self.blocks: Final = blocks
+        self.blocks = blocks
         """The reader of the segment's blocks, which also gives access to its cache entries."""
         self.number: Final = blocks.number
         """The segment's number, which is unique within the shard and never reused."""

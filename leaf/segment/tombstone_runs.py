@@ -15,7 +15,8 @@ import pyarrow as pa
 
 from leaf.format import keyspace
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
-from leaf.format.pages import decode_values, decoding, encode_values
+from leaf.format.page_runs import decode_values
+from leaf.format.pages import decoding, encode_values
 from leaf.format.segment_meta import META_SUFFIX, PAGE, Block, suffix
 from leaf.rows.row_ids import streams_of
 from leaf.rows.tombstones import PAGE_SUMMARY, TombstoneBlock

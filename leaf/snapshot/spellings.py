@@ -42,7 +42,7 @@ from alder_common.sql.spellings import ANY, NONE, Spellings, has_numbers, merged
 from alder_common.syntax.printing import quote_string
 from alder_common.telemetry.metrics import Cache
 from leaf.indexes.text import evaluated
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk

@@ -38,7 +38,7 @@ from leaf.rows.digests import (
 from leaf.rows.row_ids import PLACE_BITS, RowIds, Streams, cut_ends, places_of, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock, before, is_member
 from leaf.rows.value_hashes import Hashes
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk

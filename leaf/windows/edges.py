@@ -15,7 +15,7 @@ import pyarrow as pa
 from leaf.scan.batches import row_bytes
 from leaf.scan.row_values import Rows, RowValue
 from leaf.scan.tasks import ScanTask, copied_rows
-from leaf.segment.documents import DOCUMENTS
+from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows

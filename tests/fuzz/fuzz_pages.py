@@ -4,16 +4,15 @@ from contextlib import suppress
 from functools import partial
 
 import pyarrow as pa
-from checked_loops import picked
+from checked_loops import decode_page, picked
 
 from alder.conversion import log_records
 from alder.errors import AlderError
 from alder_log import block
-from leaf.compiled.page_loops import Malformed
 from leaf.format import dictionary, postings
 from leaf.format.frame import framed, framed_plain, unframed
 from leaf.format.page_runs import decode_pages
-from leaf.format.pages import decode_page, encode_values
+from leaf.format.pages import encode_values
 
 ROWS = 40
 COLUMNS = [
@@ -34,8 +33,7 @@ def page(kind: pa.DataType, data: bytes) -> None:
         decode_page(framed_plain(data), kind, "page").validate(full=True)
     with suppress(AlderError):
         decode_pages([framed_plain(data), None], [ROWS, 1], kind, "page").validate(full=True)
-    with suppress(Malformed):
-        picked(data, kind, [0, ROWS - 1])
+    picked(data, kind, [0, ROWS - 1])
 
 
 def index(data: bytes) -> None:

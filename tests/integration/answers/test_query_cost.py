@@ -76,7 +76,7 @@ def test_a_selective_join_makes_few_calls_and_decodes_few_pages(loaded, truth):
 @pytest.mark.parametrize(
     ("sql", "operators"),
     [
-        ("SELECT note FROM events WHERE id = 7", ["index search skipped", "direct lookup"]),
+        ("SELECT note FROM events WHERE id = 7", ["index search", "direct lookup"]),
         ("SELECT id FROM events WHERE small = 3", ["index search", "direct lookup"]),
         ("SELECT kind, sum(small) FROM events GROUP BY 1", ["kernels"]),
         ("SELECT max(odd) FROM events", ["kernels skipped", "handover"]),

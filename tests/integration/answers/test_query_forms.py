@@ -26,16 +26,13 @@ from bench.generators import visits
 from bench.harness import form_clients
 from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
-from leaf.format import value_texts
-from leaf.format.mixed_templates import MixedTemplates
 from leaf.query import lookup
-from leaf.query.found_columns import FoundColumns
-from leaf.query.point_lookup import PointLookup
+from leaf.query.few_rows import FewRows
 from leaf.query.scan import Scan
-from leaf.scan.document_objects import DocumentParts
-from leaf.segment import member_choice
+from leaf.segment import descriptions, member_choice
 from leaf.segment.list_pages import ListPages
 from leaf.segment.members import Members
+from leaf.segment.page_reader import PageReader
 from leaf.settings import LeafSettings
 
 SEGMENT_ROWS, SEGMENTS, TAIL_ROWS = 1_500, 4, 600
@@ -244,8 +241,7 @@ def test_objects_lists_and_documents_are_spelled_as_by_a_scan(tmp_path, monkeypa
         ]
         numbers = range(first, min(first + SEGMENT_ROWS, SIZE.events))
         lines += [spelled_line(rng, number, shapes) for number in numbers]
-    fills, fill = [], MixedTemplates.fill
-    monkeypatch.setattr(MixedTemplates, "fill", lambda *given: fills.append(1) or fill(*given))
+    fills = calls_of(monkeypatch, descriptions, "describe_template")
     leaf = LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0, seal_age_s=1e6)
     settings = StandaloneSettings(leaf=leaf)
     with (
@@ -255,8 +251,7 @@ def test_objects_lists_and_documents_are_spelled_as_by_a_scan(tmp_path, monkeypa
     ):
         load(picking, lines, 1)
         scanning.execute("SET direct_lookup = false")
-        for key in range(count := int(volume.size(60, 300))):
-            monkeypatch.setattr(value_texts, "PYTHON_ROWS_MAX", rng.choice([0, 100, 100]))
+        for key in range(int(volume.size(60, 300))):
             where = f"k = 'k{key}' {rng.choice(['', 'AND id % 8 = 0', 'AND id < 1500'])}"
             sql = (
                 f"SELECT {rng.choice(SELECTED)} FROM {forms.EVENTS} WHERE {where} ORDER BY id DESC"
@@ -264,7 +259,7 @@ def test_objects_lists_and_documents_are_spelled_as_by_a_scan(tmp_path, monkeypa
             found, expected = (one.execute(sql).fetch_arrow_table() for one in (picking, scanning))
             assert found.schema.equals(expected.schema, check_metadata=True), sql
             assert found.to_pylist() == expected.to_pylist(), sql
-    assert len(fills) > count // 2
+    assert len(fills) > SEGMENTS
 
 
 MEMBER_TEXTS = ('"s"', '""', r'"a\"b\\"', r'"\u00e9\/"', '"é%s"', r'"\n\u0001"', "null")
@@ -407,16 +402,11 @@ def test_top_n_builds_only_the_objects_that_it_returns(tmp_path, monkeypatch, co
         server.connect() as admin,
     ):
         load(admin, [json.dumps(row).encode() for row in rows], 1)
-        reads = calls_of(monkeypatch, DocumentParts, "read")
-        fetched, fetch = [], FoundColumns._fetch
-        monkeypatch.setattr(
-            FoundColumns, "_fetch", lambda *given: fetched.append(fetch(*given)) or fetched[-1]
-        )
+        fetches = calls_of(monkeypatch, PageReader, "fetch")
         sql = f"SELECT page FROM {forms.EVENTS} WHERE u = 7 AND {condition} ORDER BY n, id LIMIT 3"
         found = [json.loads(page)["ms"] for (page,) in admin.execute(sql).fetchall()]
         assert found == ([7, 157, 207] if "NOT IN" in condition else [7, 107, 207])
-        written = [one for arrays in fetched for one in arrays if one.type == pa.string()]
-        assert sum(read.rows_count for _, read, *_ in reads) + sum(map(len, written)) == 3
+        assert [len(rows) for _, outputs, rows, _ in fetches if "$page" in outputs.names] == [3]
 
 
 @pytest.mark.parametrize("shards", [1, 2])
@@ -434,7 +424,7 @@ def test_a_repeated_aggregate_is_not_searched_again_and_sees_changes(tmp_path, m
         duckdb.connect() as reference,
     ):
         admin.execute(f"CREATE TABLE events (id bigint) WITH (key = 'id', shards = {shards})")
-        searches = calls_of(monkeypatch, PointLookup, "search")
+        searches = calls_of(monkeypatch, FewRows, "search")
         monkeypatch.setattr(lookup, "_GROUPED_ROWS_MAX", -1)  # As if the rows were many.
 
         def append_and_compare(changed):

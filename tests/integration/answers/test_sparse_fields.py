@@ -15,6 +15,7 @@ from alder.catalog.model import CollectionSettings
 from alder.client import Connection
 from alder_common.fragments import physical_plan
 from alder_server.serve.standalone import StandaloneSettings
+from leaf.segment import descriptions
 from leaf.segment.documents import DocumentReader
 from leaf.settings import LeafSettings
 
@@ -147,6 +148,7 @@ def test_objects_are_tested_as_their_json_is(admin: Connection, path: str) -> No
 
 def test_no_document_is_rebuilt(admin: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(DocumentReader, "of")
+    monkeypatch.delattr(descriptions, "describe_template")
     for where in (
         "search('w7')",
         "search('12')",

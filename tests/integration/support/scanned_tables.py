@@ -150,7 +150,8 @@ class Work:
 
     @property
     def scans(self):
-        return [scan for result in self.results for scan in result.final_scans()]
+        every = (one.final_scans() if one.final_scans else one.scans for one in self.results)
+        return [scan for scans in every for scan in scans]
 
 
 @contextmanager

@@ -1,18 +1,16 @@
 """Every reader of pages restores every bit of a float, whether the page is scaled or not."""
 
-from contextlib import suppress
 from random import Random
 
 import pyarrow as pa
 import pytest
-from checked_loops import picked
+from checked_loops import decode_page, picked
 from volume import size
 
 from alder.errors import AlderError, Reason
-from leaf.compiled.page_loops import Malformed
 from leaf.format.frame import framed, payload_bytes, unframed
 from leaf.format.page_runs import decode_pages
-from leaf.format.pages import decode_page, encode_page, encode_values
+from leaf.format.pages import encode_page, encode_values
 
 FLOAT = pa.float64()
 PRICES = [n * 737 % 9973 / 100 for n in range(200)]
@@ -60,8 +58,7 @@ def test_a_damaged_page_is_refused_or_has_all_its_rows():
     for _ in range(500):
         payload = bytearray(whole[: random.choice([5, 6, 20, 300, None, None, None])])
         payload[random.randrange(min(len(payload), 26))] = random.randrange(256)
-        with suppress(Malformed):
-            picked(bytes(payload), FLOAT, [0, 199])
+        picked(bytes(payload), FLOAT, [0, 199])
         try:
             outcomes.add(len(decode_pages([framed(bytes(payload))], [200], FLOAT, "page")))
         except AlderError as error:

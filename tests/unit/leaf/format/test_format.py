@@ -3,7 +3,6 @@
 import datetime
 import random
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -12,13 +11,12 @@ import orjson
 import pyarrow as pa
 import pytest
 import volume
-from checked_loops import picked
+from checked_loops import decode_page, picked
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from alder.errors import AlderError, Reason
 from alder_common.arrays.buffers import short_decimal
-from leaf.compiled.page_loops import Malformed
 from leaf.format import dictionary, postings
 from leaf.format.document_templates import Template
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
@@ -26,7 +24,6 @@ from leaf.format.hashing import hash_strings
 from leaf.format.meta_block import decode_meta, encode_meta
 from leaf.format.page_runs import decode_pages
 from leaf.format.pages import (
-    decode_page,
     encode_page,
     encode_values,
 )
@@ -163,8 +160,7 @@ def test_malformed_blocks_are_rejected_or_decode_to_valid_values(data: st.DataOb
         assert told is None or (told.reason is Reason.CORRUPT and "the page" in told.message)
         if isinstance(found, pa.Array):
             found.validate(full=True)
-    with suppress(Malformed):
-        picked(stored, kind, [0, 3])
+    picked(stored, kind, [0, 3])
 
 
 def outcome(read: Callable[[], object]) -> tuple[AlderError | None, object]:

@@ -3,10 +3,11 @@
 import numpy as np
 import pyarrow as pa
 import pytest
+from checked_loops import decode_page
 
 from alder_common.arrays.buffers import validity, without_nulls
 from leaf.format.hashing import hash_strings_wide
-from leaf.format.pages import decode_page, encode_page
+from leaf.format.pages import encode_page
 from leaf.format.sorting import nth_value, sorted_pairs
 
 

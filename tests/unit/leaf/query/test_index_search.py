@@ -4,35 +4,34 @@ import random
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import product
+from unittest.mock import Mock
 
 import numpy as np
 import pyarrow as pa
 import pytest
 import volume
 from asked_shard import asked_shard, calls_of, fragment_of, python_calls
-from checked_loops import in_python, with_checked_indexes
+from checked_loops import damage_blocks
 from kernels_model import FIELDS
 from pyroaring import BitMap
 from shard_model import put, seal_now
 
 from alder_common.engine.prepared_connection import PreparedConnection
 from alder_common.fragments.lookup_call import values_of
-from leaf.compiled import fetch_source, page_loops, search_source
-from leaf.compiled.library import LIBRARY
+from leaf.compiled import page_loops
 from leaf.engine import duckdb_pool
 from leaf.engine.duckdb_pool import Cancellation
-from leaf.query import executor, found_columns, operators, search, shard_search
+from leaf.query import executor, few_rows, operators, search
 from leaf.query.lookup import Lookup
 from leaf.query.scan import Scan
-from leaf.query.search_inputs import Parts
-from leaf.scan import row_fetch, row_values
+from leaf.scan import found_rows, row_values
 from leaf.scan.checks import Comparison
 from leaf.scan.threads import ScanThreads
 from leaf.scan.unsupported import Unsupported
-from leaf.segment import page_reader, raw_blocks, segment_rows
+from leaf.segment import page_reader
 from leaf.segment.dead_rows import DeadRows
+from leaf.segment.descriptions import Parts
 from leaf.segment.page_cache import PageCache
-from leaf.segment.raw_blocks import fetch
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import SelectedRows
 
@@ -110,7 +109,7 @@ def test_generated_searches_equal_a_scan_and_a_search_of_each_segment(asked, mon
         with monkeypatch.context() as patch:
             patch.setattr(executor, "lookup_of", lambda *_: None)
             assert order(asked.ask(sql, at)) == expected, sql
-            patch.setattr(shard_search, "is_equality", lambda _: False)
+            patch.setattr(few_rows, "is_equality", lambda _: False)
             assert order(asked.ask(sql, at)) == expected, sql
         matches = asked.ask(f"select n from c where {where}", at, **SCAN)
         assert asked.ask(f"select count(*) from c where {where}", at) == [(len(matches),)], where
@@ -167,12 +166,12 @@ def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, mo
     rng, batches = random.Random(4), calls_of(monkeypatch, ScanThreads, "shared")
     monkeypatch.setattr(row_values, "SHARED_BLOCKS_MIN", 1)
     monkeypatch.setattr(row_values, "PARALLEL_ROWS_MIN", 1)
-    monkeypatch.setattr(row_fetch, "BRIEF_VALUES", 0)
+    monkeypatch.setattr(found_rows, "BRIEF_VALUES", 0)
     with closing(ScanThreads(2)) as threads:
         monkeypatch.setattr(asked, "tools", replace(asked.tools, threads=threads))
         for _ in range(volume.cases(40)):
             asked.shard.view.segments[0].blocks.cache.clear()
-            monkeypatch.setattr(segment_rows, "_PICKED_MIN", rng.choice([0, 1_000]))
+            monkeypatch.setattr(page_reader, "_HELD_BYTES_MAX", rng.choice([-1, 1 << 30]))
             sql, _ = statement(rng, asked.rows)
             order = list if "order by" in sql else lambda rows: sorted(rows, key=repr)
             found = [order(asked.ask(sql)) for _ in range(2)]
@@ -253,45 +252,19 @@ def test_a_column_without_an_index_is_searched_in_the_pages_of_its_zones(tmp_pat
         assert asked.ask("select n from c where _id = 'log/0/12345'") == [(12_345,)]
 
 
-def test_loops_stay_inside_malformed_blocks(asked, monkeypatch):
-    rng, refused = random.Random(4), calls_of(monkeypatch, page_loops.Malformed, "__init__")
-
-    def damaged(columns, addresses):
-        blocks = fetch(columns, addresses)
-        at = rng.randrange(len(blocks))
-        if len(data := bytearray(blocks[at])) > 1 and rng.random() < 0.5:
-            data[rng.randrange(min(len(data), 24))] = rng.choice([0, 1, 2, 3, 9, 255])
-            blocks[at] = bytes(data[: rng.choice([None, None, 1, len(data) // 2])])
-        return blocks
-
-    monkeypatch.setattr(page_reader, "run", in_python)
-    monkeypatch.setattr(page_reader, "fetch", damaged)
-    segments = asked.shard.view.segments[:4]
-    for _ in range(volume.cases(150)):
-        rows = [(one, np.array(rng.sample(range(one.rows), 2))) for one in segments]
-        names = ["string:word", "string:kind", "int:big", "int:n", "float:f", "bool:flag"]
-        names += ["list<string>:tags"] * 2
-        segment_rows.SegmentRows.of(rows).values(rng.sample(names, 2))
-    assert len(refused) > volume.cases(10)
-
-
 def test_the_search_and_the_fetch_stay_inside_malformed_blocks(asked, monkeypatch):
-    rng, refused = random.Random(4), calls_of(monkeypatch, search.Unreadable, "__init__")
-    cache, load = asked.shard.view.segments[0].blocks.cache, raw_blocks.load
+    rng, refused = random.Random(4), calls_of(monkeypatch, page_reader.Unreadable, "__init__")
+    cache = asked.shard.view.segments[0].blocks.cache
 
-    def damaged(columns, keys):
-        blocks = load(columns, keys)
-        cache.clear()  # The run finds only what it has loaded itself.
+    def damaged(blocks):
         key = rng.choice([*blocks])
         if len(data := bytearray(blocks[key])) > 1 and rng.random() < 0.4:
             data[rng.randrange(min(len(data), 24))] = rng.choice([0, 1, 2, 3, 9, 255])
             blocks[key] = bytes(data[: rng.choice([None, None, 1, len(data) // 2])])
         return blocks
 
-    monkeypatch.setattr(raw_blocks, "load", damaged)
-    monkeypatch.setattr(found_columns, "_read", lambda *_: pa.table({}))
-    for loop in (search_source.search, fetch_source.fetch):
-        monkeypatch.setitem(LIBRARY.functions, (loop,), with_checked_indexes(loop))
+    damage_blocks(monkeypatch, cache, damaged)
+    monkeypatch.setattr(found_rows.FoundRows, "_unpicked", Mock(side_effect=Unsupported))
     conditions = ["word = 'é7é7'", "kind = 'rare7' and f > 0", "big = -77", "few = 4000"]
     conditions += ["kind = 'rare9' and flag = false", "kind = 'rare1' and list_contains(tags, 'x')"]
     monkeypatch.setitem(FIELDS, "tags", frozenset({"list<string>"}))

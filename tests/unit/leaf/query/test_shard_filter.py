@@ -81,7 +81,7 @@ def test_zone_maps_of_all_conditions_come_before_any_index(ordered: AskedShard) 
 @pytest.fixture
 def segment_by_segment(monkeypatch: pytest.MonkeyPatch) -> None:
     """Searches as if an equality left too many rows to search all segments at once."""
-    for module in ("lookup", "shard_search"):
+    for module in ("lookup", "few_rows"):
         monkeypatch.setattr(f"leaf.query.{module}.is_equality", lambda _: False)
 
 

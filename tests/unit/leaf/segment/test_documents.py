@@ -133,7 +133,7 @@ def check_documents(segment: Segment, expected: list[str | None]) -> None:
     assert segment.column("_doc", None).to_pylist() == expected
     rows = np.arange(len(expected))
     for few_rows_max in (0, len(rows)):
-        with mock.patch.object(document_text, "FEW_ROWS_MAX", few_rows_max):
+        with mock.patch("leaf.segment.reader.JSON_ROWS_MAX", few_rows_max):
             for chosen in (rows, rows[:1], rows[-1:], rows[::3], rows[1::2], rows[:0]):
                 found = segment.column("_doc", chosen).to_pylist()
                 assert found == [expected[row] for row in chosen.tolist()]

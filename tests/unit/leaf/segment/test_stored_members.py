@@ -25,17 +25,15 @@ from leaf.format.pages import encode_page
 from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
 from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
-from leaf.scan.member_fetch import StructLists
-from leaf.scan.row_fetch import fetch_values
+from leaf.scan.found_rows import FoundRows
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
 from leaf.segment.read_counts import ReadCounts
-from leaf.segment.segment_rows import SegmentRows
 from leaf.shard import merge_choice
 from leaf.snapshot import tail_members
 from leaf.snapshot.memtable import MemtableChunk, appended
-from leaf.snapshot.selection import MemberColumn
+from leaf.snapshot.selection import MemberColumn, SelectedRows
 
 E = "f" + ELEMENTS
 SKU = f"string:{E}.sku"
@@ -295,21 +293,21 @@ def test_damage_is_reported_for_the_candidates_of_a_search(segments, name, page)
     segments.store.write(batch)
     reader = ValueReader(None, {}, False, Cancellation())
     with pytest.raises(AlderError) as caught:
-        fetch_values(SegmentRows.of([(segment, np.array([1]))]), ["json:f"], reader)
+        FoundRows.joined([(SelectedRows(segment, np.array([1])), None)], reader).values(("json:f",))
     assert caught.value.reason is Reason.CORRUPT
 
 
 def test_few_members_are_read_on_the_event_loop_and_too_many_by_a_scan(segments, monkeypatch):
-    found = [(segments.sealed(carts(10)), np.arange(10))]
-    lists = StructLists(MemberColumn("list", "f", (("q", MemberColumn("int", f"{E}.qty")),)))
+    found = [(SelectedRows(segments.sealed(carts(10)), np.arange(10)), None)]
+    lists = MemberColumn("list", "f", (("q", MemberColumn("int", f"{E}.qty")),))
     brief = ValueReader(None, {}, False, Cancellation(brief=True))
-    texts = fetch_values(SegmentRows.of(found), ["json:f"], brief)["json:f"].to_pylist()
+    texts = FoundRows.joined(found, brief).values(("json:f",))["json:f"].to_pylist()
     assert texts == [None if text == "[]" else text for text in carts(10)]
     expected = [[{"q": item["qty"]} for item in json.loads(text)] for text in carts(10)]
-    assert lists.read(SegmentRows.of(found), None, brief).to_pylist() == expected
-    monkeypatch.setattr("leaf.scan.row_fetch.BRIEF_VALUES", 15)
+    assert FoundRows.joined(found, brief).struct_lists(lists).to_pylist() == expected
+    monkeypatch.setattr("leaf.segment.page_reader.BRIEF_VALUES", 15)
     with pytest.raises(NeedsThread):
-        fetch_values(SegmentRows.of(found), ["json:f"], brief)
-    monkeypatch.setattr("leaf.segment.page_reader.VALUES_MAX", 15)
+        FoundRows.joined(found, brief).values(("json:f",))
+    monkeypatch.setattr("leaf.segment.picked_rows.VALUES_MAX", 15)
     with pytest.raises(Unsupported):
-        lists.read(SegmentRows.of(found), None, brief)
+        FoundRows.joined(found, brief).struct_lists(lists)

@@ -8,12 +8,14 @@ import pyarrow as pa
 import pytest
 import volume
 from asked_shard import asked_shard, calls_of
-from checked_loops import in_python
+from checked_loops import damage_blocks
 
-from leaf.compiled import page_loops
-from leaf.segment import page_reader
-from leaf.segment.raw_blocks import fetch
-from leaf.segment.segment_rows import SegmentRows
+from leaf.engine.duckdb_pool import Cancellation, NeedsThread
+from leaf.scan.found_rows import FoundRows
+from leaf.scan.row_values import ValueReader
+from leaf.segment import page_reader, raw_blocks
+from leaf.segment.picked_rows import PickedRows
+from leaf.snapshot.selection import SelectedRows
 
 SIZES = [30_000, 50, 9_000]
 NAME = "json:items"
@@ -41,6 +43,11 @@ def segments(tmp_path_factory):
         yield found
 
 
+def joined(rows, brief=False):
+    reader = ValueReader(None, {}, False, Cancellation(brief))
+    return FoundRows.joined([(SelectedRows(*one), None) for one in rows], reader)
+
+
 def some_rows(rng, segments, count):
     return [(one, np.sort(rng.sample(range(one.rows), min(count, one.rows)))) for one in segments]
 
@@ -48,44 +55,58 @@ def some_rows(rng, segments, count):
 @pytest.mark.parametrize("count", [1, 8, 70])
 def test_json_equals_that_of_each_segment_in_any_order(segments, count, monkeypatch):
     monkeypatch.setattr("leaf.format.skeletons._FEW_VALUES_MAX", 200)
-    rng = random.Random(count)
+    rng, wholes = random.Random(count), {one: one.column(NAME, None) for one in segments}
     for _ in range(volume.cases(10)):
         rows = some_rows(rng, segments, count)
-        expected = [text for one, own in rows for text in one.column(NAME, own).to_pylist()]
+        expected = [text for one, own in rows for text in wholes[one].take(own).to_pylist()]
         order = rng.sample(range(len(expected)), len(expected))
-        found = SegmentRows.of(rows).taken(np.array(order)).values([NAME])[NAME]
+        found = joined(rows).taken(np.array(order)).picked((NAME,))[NAME]
         found.validate(full=True)
         assert found.to_pylist() == [expected[at] for at in order]
 
 
 def test_one_row_reads_one_page_of_each_column(segments, monkeypatch):
-    fetches = calls_of(monkeypatch, page_reader, "fetch")
-    rows = SegmentRows.of([(segments[2], np.array([7]))])
-    assert rows.values([NAME])[NAME].null_count == 0
-    # The text, the lengths, three members, and the dictionaries of two of them.
-    assert sum(len(addresses) for _, addresses in fetches) <= 7
+    segments[2].blocks.cache.clear()
+    fetches = calls_of(monkeypatch, raw_blocks, "load")
+    rows = joined([(segments[2], np.array([7]))])
+    assert rows.picked((NAME,))[NAME].null_count == 0
+    # The text, the lengths, three members, and two dictionaries, of which one has a head.
+    assert 0 < sum(len(addresses) for _, addresses in fetches) <= 8
 
 
-def test_the_caller_learns_how_many_members_will_be_read(segments):
-    counts, rows = [], SegmentRows.of([(segments[2], np.arange(60))])
-    lists = 60 - rows.values([NAME], counts.append)[NAME].null_count
-    assert counts == [lists * 2 * 3]
+def test_a_page_evicts_others_only_when_it_is_missed_again(segments, monkeypatch):
+    cache, loads = segments[0].blocks.cache, calls_of(monkeypatch, raw_blocks, "load")
+    cache.clear()
+    joined([(segments[0], np.array([0]))]).values(("int:n",))
+    cache.put("filler", None, cache.size_max - cache.size)
+    evictions = cache.usage().evictions
+    for expected in ((2, False), (3, True), (3, True)):
+        rows = joined([(segments[0], np.array([29_000]))])
+        assert rows.values(("int:n",))["int:n"].to_pylist() == [29_000]
+        assert (len(loads), cache.usage().evictions > evictions) == expected
+
+
+def test_many_members_are_not_read_on_the_event_loop(segments, monkeypatch):
+    rows = [(segments[2], np.arange(60))]
+    lists = 60 - joined(rows, brief=True).picked((NAME,))[NAME].null_count
+    monkeypatch.setattr(page_reader, "BRIEF_VALUES", lists * 2 * 3 - 1)
+    with pytest.raises(NeedsThread):
+        joined(rows, brief=True).picked((NAME,))
 
 
 def test_skeletons_that_do_not_match_their_members_are_left_to_the_segment(segments, monkeypatch):
     monkeypatch.setattr(
-        SegmentRows, "member_values", lambda _, names, __: dict.fromkeys(names, pa.array([1]))
+        PickedRows, "member_values", lambda _, names: dict.fromkeys(names, pa.array([1]))
     )
-    found = SegmentRows.of([(segments[0], np.arange(9))]).values([NAME, "int:n"])
+    found = joined([(segments[0], np.arange(9))]).picked((NAME, "int:n"))
     assert [*found] == ["int:n"]
 
 
 def test_loops_stay_inside_malformed_blocks(segments, monkeypatch):
-    rng, refused = random.Random(4), calls_of(monkeypatch, page_loops.Malformed, "__init__")
+    rng, refused = random.Random(4), calls_of(monkeypatch, page_reader.Unreadable, "__init__")
 
-    def damaged(columns, addresses):
-        blocks = fetch(columns, addresses)
-        at = rng.randrange(len(blocks))
+    def damaged(blocks):
+        at = rng.choice([*blocks])
         if len(data := bytearray(blocks[at])) > 1 and rng.random() < 0.4:
             header = 5 + (data[0] == 1) * 1024
             data[rng.choice([0, header]) % len(data) + rng.randrange(2) - 1] = rng.randrange(256)
@@ -93,11 +114,10 @@ def test_loops_stay_inside_malformed_blocks(segments, monkeypatch):
             blocks[at] = bytes(data[: rng.choice([None, None, 1, len(data) // 2])])
         return blocks
 
-    monkeypatch.setattr(page_reader, "run", in_python)
-    monkeypatch.setattr(page_reader, "fetch", damaged)
+    damage_blocks(monkeypatch, segments[0].blocks.cache, damaged)
     for _ in range(volume.cases(60)):
-        rows = SegmentRows.of(some_rows(rng, segments, 1))
-        rows.values([NAME])
-        with suppress(page_loops.Malformed):
+        rows = joined(some_rows(rng, segments, 1))
+        rows.picked((NAME,))
+        with suppress(page_reader.Unreadable):
             rows.lists("items.\\[].parts")
     assert len(refused) > volume.cases(10)
