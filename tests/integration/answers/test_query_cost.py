@@ -129,9 +129,12 @@ def test_an_aggregate_that_supplies_keys_drops_its_groups_at_once(loaded, truth,
         "FROM owners GROUP BY team HAVING sum(owner) < 95100) ON owner = team"
     )
     sizes, attach = [], engine.Session.attach
-    monkeypatch.setattr(
-        engine.Session, "attach", lambda *given: sizes.append(len(given[2])) or attach(*given)
-    )
+
+    def counted(session, name, rows, ranges):
+        sizes.append(len(rows))
+        return attach(session, name, rows, ranges)
+
+    monkeypatch.setattr(engine.Session, "attach", counted)
     with lowered_limits(), serving(loaded) as server:
         assert server.execute(sql).fetchall() == truth.sql(sql).fetchall()
     assert 5 in sizes
