@@ -46,6 +46,8 @@ from leaf.snapshot.view import ShardView
 
 _Searched = ValueCheck | IdCheck
 _GROUPED_ROWS_MAX: Final = 1 << 12
+_SPARE_OBJECTS_MAX: Final = 64
+"""For more candidates the operators pay, because they build only the objects within a LIMIT."""
 _BY_ID: Final = Comparison("_birth", "in", ())
 _FETCHED: Final = f"{Operator.LOOKUP}: few rows are left"
 _HANDED: Final = f"{Operator.HANDOVER}: the fragment runs over a copy of the candidates"
@@ -85,7 +87,7 @@ class Lookup:
         self._sort = SortKeys(selection, columns)
         self._selected = FoundColumns(columns, names, for_engine=hands_over)
         if hands_over and fragment.selection.limit and self._selected.has_objects:
-            raise Unsupported  # Operators build only the objects within the limit.
+            self._rows_max = min(self._rows_max, _SPARE_OBJECTS_MAX)
         self._plan = SearchPlan(checks, self._sort.first, counts=bool(self._groups and not names))
         self._is_by_id = _BY_ID in checks
 
