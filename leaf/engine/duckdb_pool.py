@@ -192,7 +192,7 @@ class Engine:
 
         def attempt(chosen: Pool) -> pa.Table:
             with (
-                _borrowed(chosen, pool.memory_bytes) as connection,
+                _borrowed(chosen, pool.memory_bytes, cancellation) as connection,
                 ExitStack() as sources,
                 cancellation.running(connection.duckdb),
             ):
@@ -249,7 +249,7 @@ class Engine:
     ) -> PreparedResult | None:
         pool = self._for_tables
         with (
-            _borrowed(pool, pool.memory_bytes) as connection,
+            _borrowed(pool, pool.memory_bytes, cancellation) as connection,
             cancellation.running(connection.duckdb),
         ):
             connection.set_zone(zone)
@@ -260,7 +260,7 @@ class Engine:
         """Runs a SELECT of one string, which reads no table. Raises what :meth:`run` raises."""
         pool = self._for_tables
         with (
-            _borrowed(pool, pool.memory_bytes) as connection,
+            _borrowed(pool, pool.memory_bytes, cancellation) as connection,
             cancellation.running(connection.duckdb),
         ):
             return str(connection.duckdb.execute(sql, list(parameters)).fetchall()[0][0])
@@ -276,8 +276,11 @@ class Engine:
 
 
 @contextmanager
-def _borrowed(pool: Pool, memory_bytes: int) -> Iterator[PreparedConnection]:
+def _borrowed(
+    pool: Pool, memory_bytes: int, cancellation: Cancellation
+) -> Iterator[PreparedConnection]:
     """Reserves a database, and converts its errors. They report ``memory_bytes`` as the limit."""
+    cancellation.may_take_long()  # Inside the block, NeedsThread would close the database.
     with pool.borrow() as database:
         try:
             yield database.prepared

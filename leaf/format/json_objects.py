@@ -83,10 +83,3 @@ def object_template(template: Template, keys: tuple[str, ...]) -> Template | Non
         elif piece:
             parts.append(piece)
     return Template(tuple(parts))
-
-
-def text_in_object(text: bytes, style: Style) -> bytes:
-    """The text of a slot as it is written in an object. Raises UnsureError."""
-    if style in QUOTED:
-        return (object_text(b'"%b"' % text, ()) or b"")[1:-1]
-    return object_text(text, ()) or b"null"

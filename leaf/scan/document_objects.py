@@ -37,13 +37,15 @@ def is_document_part(binding: leaf_pb2.ColumnBinding) -> bool:
 
 
 def objects_in(documents: pa.Array, paths: Sequence[str], reader: ValueReader) -> list[pa.Array]:
-    """For each path its JSON in each document. Raises what :meth:`Engine.run` raises."""
+    """For each path its JSON in each document; DOCUMENTS stands for all of it.
+
+    Raises what :meth:`Engine.run` raises.
+    """
     if documents.nbytes * len(paths) <= _PARSED_BYTES_MAX:
         texts = documents.cast(pa.binary()).to_pylist()
+        every = [() if path == DOCUMENTS else split(path) for path in paths]
         with suppress(UnsureError):
-            found = [
-                [one and object_text(one, keys) for one in texts] for keys in map(split, paths)
-            ]
+            found = [[one and object_text(one, keys) for one in texts] for keys in every]
             return [pa.array(one, pa.string()) for one in found]
     return [*map(single_array, objects_at(documents, paths, reader.engine, reader.cancellation))]
 
@@ -52,7 +54,7 @@ def objects_at(
     documents: pa.Array, paths: Sequence[str], engine: Engine, cancellation: Cancellation
 ) -> list[pa.ChunkedArray]:
     """For each path its JSON in each document, by DuckDB. Raises what :meth:`Engine.run` raises."""
-    pointers = ", ".join(map(pointer_literal, paths))
+    pointers = ", ".join("'$'" if one == DOCUMENTS else pointer_literal(one) for one in paths)
     found_sql = long_fractions.extract("document", f"[{pointers}]", is_list=True)
     extracting = f"SELECT {found_sql} AS found FROM {TABLE}"
     table = pa.table({"document": documents})

@@ -14,6 +14,7 @@ from alder_common.arrays.buffers import single_array
 from alder_common.catalog.members import LIST
 from leaf.compiled.page_source import ROW_BITS
 from leaf.format import shredding
+from leaf.format.value_texts import string_bytes, strings_from
 from leaf.rows.row_ids import Streams
 from leaf.scan.document_objects import objects_in
 from leaf.scan.list_reads import lists_of_rows
@@ -68,6 +69,10 @@ class FoundRows(PickedRows):
             cut = objects_in(known[WHOLE_DOCUMENTS], [one[1:] for one in objects], self._reader())
             found.update(zip(objects, cut, strict=True))
         return found
+
+    def _respelled(self, texts: Sequence[bytes]) -> Sequence[bytes]:
+        (values,) = objects_in(strings_from(texts, None), [DOCUMENTS], self._reader())
+        return string_bytes(values.fill_null("null") if values.null_count else values)
 
     def _of_parts(
         self, parts: Sequence[tuple[Part, Positions]], name: str

@@ -23,8 +23,8 @@ from alder_common.catalog.members import LIST, list_path
 from alder_common.compiled.interpreter import key_of
 from leaf.compiled.fetch_source import SUPPLIED
 from leaf.compiled.page_source import ROW_BITS, ROW_MASK
-from leaf.format.document_templates import Slot, Style
-from leaf.format.json_objects import UnsureError, object_text, text_in_object
+from leaf.format.document_templates import QUOTED, Slot, Style
+from leaf.format.json_objects import UnsureError, object_text
 from leaf.format.pages import PAGE_ROWS, UNDECODABLE
 from leaf.format.segment_meta import TEMPLATES
 from leaf.format.shredding import table_of
@@ -239,18 +239,26 @@ class PickedRows:
             self.pages.held[key] = (b"" if text is None else b"+" + text,)
 
     def _slot_texts(self, name: str) -> Sequence[bytes | None]:
-        """All are None if any is in doubt. The readers of whole rows then report any damage."""
+        """All are None if any can't be written. The readers of whole rows then report why."""
         style, _, column = name[1:].partition(":")
         slot, values = Slot(column, Style(style)), self.values((column,))[column]
-        with suppress(UnsureError, pa.ArrowException, ValueError):
-            if not (values.null_count or (written := slot.texts(values)).null_count):
-                texts = string_bytes(written)
-                if name[0] != OBJECT_SLOT_MARK:
-                    return texts
-                if written.nbytes > _PARSED_BYTES_MAX * len(texts):
-                    self.pages.work.may_take_long()
-                return [text_in_object(one, slot.style) for one in texts]
-        return [None] * len(self)
+        try:
+            written = slot.texts(values)
+        except pa.ArrowException, ValueError:
+            written = None
+        if written is None or values.null_count or written.null_count:
+            return [None] * len(self)
+        if name[0] != OBJECT_SLOT_MARK:
+            return string_bytes(written)
+        if slot.style not in QUOTED:
+            return self._respelled(string_bytes(written))
+        return [
+            one[1:-1] for one in self._respelled([b'"%b"' % one for one in string_bytes(written)])
+        ]
+
+    def _respelled(self, texts: Sequence[bytes]) -> Sequence[bytes]:
+        """JSON values as DuckDB writes them in an object. Only a query reads objects."""
+        raise NotImplementedError
 
     def _json_texts(self, name: str) -> Sequence[bytes | None]:
         """The JSON of rows that the fetch has no template for; None for NULL."""

@@ -2,12 +2,15 @@
 
 import json
 import random
+from decimal import Decimal
 
 import duckdb
+import pyarrow as pa
 import pytest
 import volume
 from asked_shard import calls_of
 from listening_server import listening
+from waiting import eventually
 
 from aggregator.execution.unread_results import UnreadResults
 from aggregator.gather.scatter import Scatter
@@ -66,6 +69,19 @@ def test_rows_without_a_key_are_found_by_their_ids_in_any_shard(server):
             assert found == [(number,)]
         for absent in ("log/0/99999", "other/0/1", "x"):
             assert admin.execute("SELECT id FROM events WHERE _id = ?", [absent]).fetchall() == []
+
+
+def test_a_decimal_type_that_the_segments_of_the_rows_lack_is_null_there(server):
+    prices = [Decimal("1.25"), Decimal("123456.125")]
+    with server.connect() as admin:
+        admin.execute("CREATE TABLE events (id bigint) WITH (shards = 1)")
+        for first, price in zip((0, 700), prices, strict=True):
+            rows = [{"id": first + at, "k": first + at // 3, "price": price} for at in range(700)]
+            append(admin, pa.Table.from_pylist(rows))
+        eventually(lambda: admin.status().shards("events")[0].segments == 2, "sealed segments")
+        for k, price in zip((7, 707), prices, strict=True):
+            found = admin.execute(f"SELECT price FROM events WHERE k = {k}").fetchall()
+            assert found == [(price,)] * 3
 
 
 def test_later_runs_see_changes_of_rows_types_and_tables(server):

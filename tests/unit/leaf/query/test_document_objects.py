@@ -6,12 +6,14 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pyarrow as pa
+import pytest
 import volume
-from asked_shard import asked_shard
+from asked_shard import asked_shard, calls_of
 
 from alder.catalog.paths import child
 from alder.v1 import leaf_pb2
-from leaf.engine.duckdb_pool import Cancellation, Engine
+from alder_common.engine.duckdb_pool import Pool
+from leaf.engine.duckdb_pool import Cancellation, Engine, NeedsThread
 from leaf.engine.projection import projection
 from leaf.format.json_objects import UnsureError, object_text
 from leaf.scan.document_objects import objects_at
@@ -36,6 +38,17 @@ def test_objects_are_spelt_as_the_projection_spells_them() -> None:
             sql = projection(bindings, {}, False).sql
             expected = engine.run(table, sql, "SELECT * FROM rows", Cancellation())
             assert objects_at(table["p0"], paths, engine, Cancellation()) == expected.columns
+
+
+def test_a_query_that_leaves_the_event_loop_for_duckdb_closes_no_database(monkeypatch) -> None:
+    documents = pa.array(DOCUMENTS)
+    with closing(Engine(1 << 28)) as engine:
+        objects_at(documents, ["a"], engine, Cancellation())
+        connects = calls_of(monkeypatch, Pool, "_connect")
+        with pytest.raises(NeedsThread):
+            objects_at(documents, ["a"], engine, Cancellation(brief=True))
+        objects_at(documents, ["a"], engine, Cancellation())
+        assert not connects
 
 
 def random_json(rng, depth=0):

@@ -85,14 +85,14 @@ def segment_by_segment(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(f"leaf.query.{module}.is_equality", lambda _: False)
 
 
-@pytest.mark.parametrize(("is_at_once", "blocks"), [(True, 3), (False, 2)])
+@pytest.mark.parametrize("is_at_once", [True, False])
 def test_no_query_builds_anything_for_later_ones(
-    ordered: AskedShard, request: pytest.FixtureRequest, is_at_once: bool, blocks: int
+    ordered: AskedShard, request: pytest.FixtureRequest, is_at_once: bool
 ) -> None:
     if not is_at_once:
         request.getfixturevalue("segment_by_segment")
     found = [count_and_reads(ordered, "word = 'w3'") for _ in range(20)]
-    assert found == [(71, blocks * SEGMENTS)] + [(71, 0)] * 19
+    assert found == [(71, 2 * SEGMENTS)] + [(71, 0)] * 19
 
 
 def test_an_equality_reads_only_the_index_of_segments_whose_bounds_allow_it(

@@ -98,7 +98,8 @@ def test_an_equality_and_the_value_of_a_row_read_one_page_of_the_dictionary(segm
             "the first terms, a page, and the same for the counts"
         )
         assert set(segment.column("string:s", found.rows().rows()[:1]).to_pylist()) == {"ü020000"}
-        assert sum(counts.read.values()) <= 7
+        # A page of postings and one of codes, and the fetch's own head and page of the dictionary.
+        assert sum(counts.read.values()) == 8
     assert not segment.blocks.dictionary(
         "string:s", segment._opened.columns["string:s"]
     ).prefers_whole(1)
