@@ -32,7 +32,7 @@ _OUTCOMES: Final = {
 
 A reason that is not listed gets the label `invalid`, which needs no alert.
 """
-_CLASSES: Final = {
+_CLASSES: Final[dict[PlanClass | None, tuple[str, Timed]]] = {
     None: ("none", Timed.ANSWER_NONE),
     **{one: (one.label, Timed[f"ANSWER_{one.name}"]) for one in PlanClass},
 }
@@ -56,7 +56,7 @@ def observed(run: Run) -> Iterator[None]:
             outcome = _failed(run, error)
             raise
         finally:
-            plan_class, timed = _CLASSES[run.prepared and run.prepared.outline.plan_class]
+            plan_class, timed = _CLASSES[run.prepared.outline.plan_class if run.prepared else None]
             metrics.ACTIVE_QUERIES.add(-1)
             metrics.QUERIES.add(1, outcome, plan_class)
             if outcome == ANSWERED:

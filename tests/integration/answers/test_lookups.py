@@ -185,6 +185,8 @@ STATEMENTS = (
     *(f"SELECT id, u, f, tags, page FROM events WHERE {{where}} {one}" for one in ENDINGS),
     "SELECT count(*) FROM events WHERE {where}",
     "SELECT 1 FROM events WHERE {where} LIMIT {limit}",
+    "SELECT 7 AS c, 'x''y', true, -5, id, 2147483647, 3000000000 FROM events WHERE {where} "
+    "ORDER BY id LIMIT {limit} OFFSET {offset}",
     "SELECT EXISTS (SELECT 1 FROM events WHERE {where})",
     "SELECT id + n, upper(u) FROM events WHERE {where} AND id % 3 > 0 ORDER BY id LIMIT {limit}",
     "SELECT k % 2, avg(n), count(DISTINCT u) FROM events WHERE {where} GROUP BY 1 ORDER BY 1",

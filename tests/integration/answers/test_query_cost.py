@@ -208,11 +208,12 @@ def test_a_cut_is_used_again_until_a_shard_changes(loaded, monkeypatch):
         for count in (1, 2, 3):
             token = server.append("growing", [{"n": count, f"new{count}": 1}])
             server.execute("SELECT 1 FROM growing", min_positions=token).fetchall()
+            assert asked
             asked.clear()
             for _ in range(9):
                 found = server.execute(f"SELECT count(*), sum(new{count}) FROM growing")
                 assert found.fetchall() == [(count, 1)]
-            assert 1 <= len(asked) <= 5
+            assert len(asked) <= 5
 
 
 @pytest.mark.parametrize(

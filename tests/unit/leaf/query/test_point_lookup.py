@@ -264,15 +264,7 @@ def test_rows_are_finished_as_the_engine_would(tmp_path: Path) -> None:
     async def body(leaf: Leaf, _: object) -> None:
         asker = Asker(leaf, 1)
         engine = Engine(EngineSettings(threads=1))
-        constants = [
-            "select 1 from c limit 3",
-            "select 7 as n, 'x''y' as t, true, false, -5 from c where kind = 'a'",
-            "select 1, n, 1 from c where few = 1 order by n, _id limit 4 offset 2",
-            "select 2147483647, 1 as a, a from c where kind = 'nowhere'",
-        ]
-        assert all(asker.plan(sql).direct is not None for sql in constants)
-        assert asker.plan("select 3000000000 from c limit 1").direct is None
-        for sql in [*statements(8), *constants]:
+        for sql in statements(8):
             plan = asker.plan(sql)
             if plan.plan_class != "b" or plan.direct is None:
                 continue
