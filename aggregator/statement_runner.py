@@ -48,7 +48,7 @@ class StatementRunner:
     def run_at_once(self, run: Run, limit_s: float) -> Answer | None:
         """The result of a prepared query that has nothing to wait for; None for other statements.
 
-        Its work is bounded and about that of a refusal, so it needs no execution slot.
+        Its work is small and bounded, and holds no thread, so it needs no execution slot.
         """
         request, queries = run.request, self.server.queries
         is_command = request.HasField("parts") or request.HasField("saved_query")
