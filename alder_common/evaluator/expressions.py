@@ -38,6 +38,7 @@ from alder_common.syntax.nodes import (
     Operator,
     Parameter,
     TypeName,
+    When,
 )
 
 ARGUMENTS: Final = 0
@@ -196,12 +197,16 @@ class Rows:
     def _compile_call(self, node: Expression) -> Column:
         name, arguments = tree.function_name(node), tree.arguments(node)
         require(node in (Function(name, arguments), Function(name, arguments, is_operator=True)))
+        if name == "if" and len(arguments) == 3:
+            return self.compile(Case((When(*arguments[:2]),), arguments[2]))
         operands = [*map(self.compile, arguments)]
         kinds = [column.kind for column in operands]
         literal = tree.string_value(arguments[-1]) if arguments else None
         if name == "struct_extract" and len(kinds) == 2 and pa.types.is_struct(kinds[0]):
             require(literal in kinds[0].names)
             return self._apply(_map_values, dict.get, kinds[0].field(literal).type, operands)
+        if name == "string_split":  # With NULL as the separator, DuckDB keeps the whole string.
+            require(literal)
         if name.endswith("~~"):  # Each pattern is compiled to a regular expression.
             require(literal is not None and len(literal) <= _PATTERN_LENGTH_MAX)
         if name == "list_contains":  # DuckDB returns false for NULL if the list is empty.

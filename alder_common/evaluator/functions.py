@@ -94,10 +94,10 @@ def _ascii(text: str) -> str:
     return _short(text)
 
 
-def element(values: Sequence[Any], index: int, default: object = None) -> Any:
+def element(values: Sequence[Any], index: int) -> Any:
     """Counts from 1, or from the end if the index is negative."""
     require(abs(index) < 1 << 31)
-    return values[index - 1 if index > 0 else index] if 0 < abs(index) <= len(values) else default
+    return values[index - 1 if index > 0 else index] if 0 < abs(index) <= len(values) else None
 
 
 def _remainder(dividend: int, divisor: int) -> int:
@@ -161,11 +161,11 @@ FUNCTIONS: Final[Mapping[str, Sequence[_Overload]]] = {
     "upper": [((VARCHAR,), VARCHAR, lambda text: _ascii(text).upper())],
     "lower": [((VARCHAR,), VARCHAR, lambda text: _ascii(text).lower())],
     "starts_with": [((VARCHAR, VARCHAR), BOOLEAN, str.startswith)],
-    "split_part": [
+    "string_split": [
         (
-            (VARCHAR, VARCHAR, BIGINT),
-            VARCHAR,
-            lambda text, separator, index: element(_short(text).split(separator), index, ""),
+            (VARCHAR, VARCHAR),
+            list_of(VARCHAR),
+            lambda text, separator: _short(text).split(separator),
         )
     ],
     "list_contains": [

@@ -19,6 +19,7 @@ COMPUTED = (
     "SELECT id, sum(n) OVER (PARTITION BY s ORDER BY id) FROM events WHERE u = ? ORDER BY 1",
     "SELECT id, title FROM events LEFT JOIN names ON code = n WHERE u = ? ORDER BY 1",
     "SELECT id, f * 2 - f * 3 FROM events WHERE u = ? ORDER BY 2 DESC, 1",
+    "SELECT id, split_part(s, 'a', 1), nullif(n, 2) FROM events WHERE u = ? ORDER BY id",
     "SELECT max(m) FROM (SELECT min(f * 2) AS m FROM events WHERE u = ? GROUP BY s)",
 )
 USUAL = {"n": [1, 2, -3, None], "f": [0.5, -2.0, None], "s": ["a", "Ba", "", None]}

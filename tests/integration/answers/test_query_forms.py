@@ -160,6 +160,7 @@ def test_no_form_needs_a_statement_in_duckdb(tmp_path, monkeypatch):
     rng, statements = random.Random(1), []
     lines = [event_line(rng, number, is_awkward=False) for number in range(SIZE.events)]
     all_forms = [forms.base_form(), *forms.single_changes(1), *forms.generate(1, 12)]
+    all_forms.append(forms.Form("computed", {}, projection="*", wrapper="transforming view"))
     for name in ("_execute", "_prepare", "relation"):
         method = getattr(prepared_connection.PreparedConnection, name)
 

@@ -76,7 +76,7 @@ GRAMMAR = {
         ("s", "s", "written", "'a'", "''", "'é'", "'it''s'"),
         (
             *("upper({text})", "lower({text})", "({text} || {text})", "{integer}::VARCHAR"),
-            *("split_part({text}, '/', {integer})", "split_part({text}, {text}, 2)"),
+            *("string_split({text}, '/')[{integer}]", "string_split({text}, {text})[-1]"),
             *("tags[{integer}]", "struct_extract(items[{integer}], 'sku')"),
         ),
     ),
@@ -177,6 +177,7 @@ def expression(rng, kind, depth):
         return rng.choice(leaves)
     choices = (
         "coalesce(#, #)",
+        "if({boolean}, #, #)",
         "CASE WHEN {boolean} THEN # END",
         "CASE WHEN {boolean} THEN # WHEN b THEN # ELSE # END",
     )
