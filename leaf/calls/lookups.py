@@ -66,7 +66,9 @@ class Lookups:
                 if segments != (*map(_SEGMENTS, views.values()),):
                     return None
                 self._spellings.check(views.values(), lookup.columns.bindings)
-            return lookup.run(views, call.cut, call.values, call.limit, self._tools, cancellation)
+            return lookup.run(
+                views, call.cut, call.values, call.limit, self._tools, cancellation, True
+            )
         except (Unsupported, AlderError, MemoryError) as refusal:
             if isinstance(refusal, TooMany):
                 self._left.put(key, None)

@@ -8,6 +8,7 @@ If the rows turn out to be many, the operators run the fragment (:mod:`leaf.quer
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import compress
 from typing import Final, cast
 
 import orjson
@@ -48,6 +49,8 @@ _Searched = ValueCheck | IdCheck
 _GROUPED_ROWS_MAX: Final = 1 << 12
 _SPARE_OBJECTS_MAX: Final = 64
 """For more candidates the operators pay, because they build only the objects within a LIMIT."""
+_SEARCHED_SEGMENTS_MAX: Final = 16
+"""The loop tries a value in so many open segments faster than their summaries exclude it."""
 _BY_ID: Final = Comparison("_birth", "in", ())
 _FETCHED: Final = f"{Operator.LOOKUP}: few rows are left"
 _HANDED: Final = f"{Operator.HANDOVER}: the fragment runs over a copy of the candidates"
@@ -90,6 +93,7 @@ class Lookup:
             self._rows_max = min(self._rows_max, _SPARE_OBJECTS_MAX)
         self._plan = SearchPlan(checks, self._sort.first, counts=bool(self._groups and not names))
         self._is_by_id = _BY_ID in checks
+        self._unsought = [one is _BY_ID or not is_equality(one) for one in checks]
 
     def run(
         self,
@@ -99,8 +103,9 @@ class Lookup:
         limit: int | None,
         tools: FragmentTools,
         cancellation: Cancellation,
+        is_repeated: bool = False,
     ) -> FragmentResult:
-        """``texts``: the JSON of each term's values.
+        """``texts``: the JSON of each term's values. ``is_repeated``: opening segments will pay.
 
         Raises Unsupported, NeedsThread, and AlderError: CORRUPT, DEADLINE, OUT_OF_RANGE.
         """
@@ -124,7 +129,9 @@ class Lookup:
             for number, view in views.items():
                 if scans and self._is_by_id:  # Each shard has its own row ids.
                     search.seek(_values_of(checks, view))
-                scans.append(self._search_shard(search, number, view, cut, terms))
+                tries_all = is_repeated and len(view.segments) <= _SEARCHED_SEGMENTS_MAX
+                pruning = [*compress(terms, self._unsought)] if tries_all else terms
+                scans.append(self._search_shard(search, number, view, cut, pruning))
                 streams += [view.streams] * (len(search.parts) - len(streams))
             run = search.run
             if run[loop.FOUND] > self._rows_max:

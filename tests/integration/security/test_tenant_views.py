@@ -400,6 +400,7 @@ def test_gateways_and_prepared_statements_use_the_login(site, monkeypatch):
 def test_conditions_keep_their_indexes(site, view, monkeypatch):
     run = Mock(wraps=fragment.run_fragment)
     monkeypatch.setattr(fragment, "run_fragment", run)
+    monkeypatch.setattr(fragment.Lookups, "run", lambda *_: None)  # It would need no fragment.
     assert rows(site, TOKENS[0], f"FROM {view}") == [(1,)]
     [term] = run.call_args.args[1].terms
     assert term.values_json in (['"ana"'], ['"a"'], ["1"], ['"a"', '"z"'])
