@@ -130,7 +130,7 @@ def find_misfits(nodes: Sequence[Node], field_of: FieldOf) -> frozenset[int]:
     uses = Counter([node.number for node in nodes if isinstance(node, Placeholder)])
     for node in nodes if uses else ():
         for column, value in _list_comparisons(node):
-            if not isinstance(value, Placeholder):
+            if not isinstance(value, Placeholder) or value.kind == "NANOSECOND_STRING":
                 continue
             if isinstance(column, TextTime):
                 uses[value.number] -= isinstance(node, Comparison) and value.kind == "TIMESTAMP"

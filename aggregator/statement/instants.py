@@ -84,6 +84,11 @@ def days_around(operator: str, string: Expression, moment: str) -> list[Expressi
     return found
 
 
+def without_nanoseconds(moment: str) -> str:
+    """The canonical form of a time, rounded down to a microsecond."""
+    return moment[:_MICROSECONDS] + "000Z"
+
+
 def time_literal(text: str, moment: str) -> Expression:
     """A literal in UTC for a time whose canonical form is ``moment``.
 

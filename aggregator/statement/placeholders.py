@@ -18,6 +18,7 @@ from aggregator.functions.text_query import Words
 from aggregator.statement import instants
 from alder.errors import AlderError, Reason
 from alder_common.sql.lookalikes import is_unreadable_date
+from alder_common.sql.spellings import in_layout
 from alder_common.sql.text_times import key_of
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Cast, Constant, Expression, Node, TypeName
@@ -30,10 +31,15 @@ COLUMN_TYPES: Final[Mapping[str, frozenset[str]]] = {
     "NUMERIC": frozenset({"DOUBLE"}),
     "TIMESTAMP": frozenset({"TIMESTAMP"}),
     "TIME_STRING": frozenset({"TIMESTAMP"}),
+    "NANOSECOND_STRING": frozenset({"TIMESTAMP"}),
     "DATE_STRING": frozenset({"TIMESTAMP", "DATE"}),
 }
-"""For each kind, the types of columns that all its values are compared with in the same way."""
-SQL_MARK: Final = rf"TRY_CAST\('{masking.SECRET}\d+' AS \w+\)"
+"""For each kind, the types of columns that all its values are compared with in the same way.
+
+A NANOSECOND_STRING lies between two microseconds. Its SQL is the earlier one, so it fits only where
+the binder has changed the comparison, and made it a TIME_STRING.
+"""
+SQL_MARK: Final = rf"TRY_CAST\('{masking.SECRET}\d[^']*' AS \w+\)"
 MARK: Final = rf"""{SQL_MARK}|"{masking.SECRET}[^"]+\""""
 """The pattern of a mark in SQL or in an index term."""
 ROWS_MAX: Final = 1 << 30
@@ -46,7 +52,7 @@ They are so long that no user can guess them, and that constant folding never co
 sum is still a valid LIMIT in DuckDB, and has as many digits, so no mark is a part of another.
 """
 PLAIN_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
-_SQL_TYPES: Final = {"INTEGER": "BIGINT", "NUMERIC": "DOUBLE", "TIMESTAMP": "TIMESTAMP"}
+_SQL_TYPES: Final = {"INTEGER": "BIGINT", "NUMERIC": "DOUBLE"}
 _EXACT_IN_DOUBLE: Final = 1 << 53
 _NUMERAL: Final = re.compile(r"0|-?[1-9]\d{0,14}", re.ASCII)
 _SHORT_DECIMAL: Final = re.compile(r"-?(?=[\d.]{3,16}\Z)\d+\.\d+", re.ASCII)
@@ -67,10 +73,14 @@ class TextBound(NamedTuple):
 
 
 class Placeholder(Expression, frozen=True):
-    """The value with this number. Its ``kind`` is empty until the values of a query are known."""
+    """The value with this number. Its ``kind`` is empty until the values of a query are known.
+
+    With a ``layout``, it is a time that is written as the strings that it is compared with are.
+    """
 
     number: int
     kind: str = ""
+    layout: str = ""
 
     @property
     def is_string(self) -> bool:
@@ -78,21 +88,27 @@ class Placeholder(Expression, frozen=True):
         return self.kind.endswith("STRING")
 
     @property
+    def is_time(self) -> bool:
+        """True if it stands for a timestamp, or for a string that spells a time."""
+        return "TIMESTAMP" in COLUMN_TYPES[self.kind]
+
+    @property
     def json_mark(self) -> str:
         """What stands for the value in an index term."""
-        return f'"{masking.SECRET}{self.number}{"|integer" if self.kind == "INTEGER" else ""}"'
+        return f'"{self._name}{"|integer" if self.kind == "INTEGER" else ""}"'
+
+    @property
+    def _name(self) -> str:
+        return f"{masking.SECRET}{self.number}{self.layout and '|'}{self.layout}"
 
     def bound_mark(self, bound: TextBound) -> str:
         """What stands in an index term for a string that is derived from the value, a time."""
-        return f'"{masking.SECRET}{self.number}|{"|".join(map(str, bound))}"'
+        return f'"{self._name}|{"|".join(map(str, bound))}"'
 
     def lower(self) -> Node:
         # This is valid SQL, so that DuckDB can infer types around it.
-        mark = tree.string(f"{masking.SECRET}{self.number}")
-        is_time = "TIMESTAMP" in COLUMN_TYPES[self.kind]
-        return tree.cast(
-            mark, "TIMESTAMP" if is_time else _SQL_TYPES.get(self.kind, "VARCHAR"), True
-        )
+        sql_type = "TIMESTAMP" if self.is_time else _SQL_TYPES.get(self.kind, "VARCHAR")
+        return tree.cast(tree.string(self._name), sql_type, True)
 
 
 class Filling(NamedTuple):
@@ -103,6 +119,8 @@ class Filling(NamedTuple):
     json: str
     phrases: tuple[Words, ...] = ()
     """Those of a text query."""
+    moment: str = ""
+    """The sort key of a string that spells a time."""
 
 
 Fillings = Mapping[int, Filling]
@@ -125,6 +143,9 @@ def replacement_of(mark: str) -> Callable[[Fillings], str]:
         # The value may be a string, which the binder has read as an integer.
         form = attrgetter("json" if parts else "sql")
         return lambda values: str(form(values[at])).strip("'\"")
+    if len(parts) == 1:
+        quote = '"' if mark[0] == '"' else "'"
+        return lambda values: quote + in_layout(values[at].moment, parts[0]) + quote
     if parts:
         bound = TextBound(int(parts[0]), parts[1], int(parts[2]), parts[3])
         return lambda values: bound.format_json(datetime.fromisoformat(values[at].json[1:-1]))
@@ -161,11 +182,20 @@ def describe_value(value: Expression) -> Filling | None:
             return Filling("NUMERIC", text, repr(float(text)))
         case Constant("STRING", text) if text.isprintable() and not is_unreadable_date(text):
             if moment := key_of(text):
-                return _describe_time(instants.time_literal(text, moment), "TIME_STRING")
+                return _describe_time_string(text, moment)
             return _describe_string(
                 "INTEGER_STRING" if _NUMERAL.fullmatch(text) else "STRING", text
             )
     return _describe_time(value, "TIMESTAMP") if isinstance(value, Cast) else None
+
+
+def _describe_time_string(text: str, moment: str) -> Filling | None:
+    if not text[0].isdecimal():  # Among words, such a time has a place of its own.
+        return None
+    floor = instants.without_nanoseconds(moment)
+    kind = "TIME_STRING" if floor == moment else "NANOSECOND_STRING"
+    filling = _describe_time(instants.time_literal(text, floor), kind)
+    return filling and filling._replace(moment=moment)
 
 
 def _describe_time(value: Expression, kind: str) -> Filling | None:

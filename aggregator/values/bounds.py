@@ -227,8 +227,7 @@ def _first(problems: Sequence[Expression | None]) -> Expression | None:
 def _readable_as(bound: Value) -> set[Kind] | None:
     """The kinds besides text that a literal can be read as; None for other expressions."""
     if isinstance(bound.node, Placeholder):
-        is_time = "TIMESTAMP" in placeholders.COLUMN_TYPES[bound.node.kind]
-        return {Kind.TIME} if is_time else {bound.kind} - {Kind.TEXT}
+        return {Kind.TIME} if bound.node.is_time else {bound.kind} - {Kind.TEXT}
     text, origins = _literal_text(bound.node), bound.type.origins
     if text is not None and bound.kind is not Kind.TEXT:
         if text.lower() == "nan" or bound.kind is Kind.BOOLEAN:

@@ -34,7 +34,7 @@ from aggregator.values.exact_numbers import without_noise
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import sql_types
-from alder_common.sql import lookalikes, text_times
+from alder_common.sql import lookalikes, spellings, text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Between, Case, Expression, Operator, Or, When
 
@@ -99,8 +99,11 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         if right.literal is not None and column.labels and not is_equality(operator):
             return followed.compare_label(operator, left, right, column)
     right = _special_float(left, right)
-    [right] = _read_integer_strings(left, [right])
+    [right] = _read_time_strings(context, left, _read_integer_strings(left, [right]))
     if isinstance(right.node, Placeholder) and right.is_string_literal:
+        if right.node.kind == "NANOSECOND_STRING" and operator not in NULL_SAFE:
+            floor = right.node.replace(kind="TIME_STRING")
+            return _just_after(operator, lambda sign: tree.comparison(sign, left.node, floor))
         return tree.comparison(operator, left.node, right.node)
     if operator in NULL_SAFE and right.literal is not None:
         equal = _with_checked_literal(context, EQUAL, left, right.literal)
@@ -199,6 +202,38 @@ def _read_integer_strings(value: Value, operands: list[Value]) -> list[Value]:
     return [Value(node.replace(kind="INTEGER"), types.NUMBER) for node in nodes]
 
 
+def _read_time_strings(context: Context, value: Value, operands: list[Value]) -> list[Value]:
+    """Beside strings in one layout, placeholders for times stand for strings in that layout."""
+
+    def read(operand: Value) -> Value:
+        node = operand.node
+        if isinstance(node, Placeholder) and node.is_string and node.is_time:
+            layout = _utc_layout(context, value)
+            if layout and not coercions.unreadable_time(context, value):
+                return Value(node.replace(kind="STRING", layout=layout), types.TEXT)
+        return operand
+
+    return [*map(read, operands)]
+
+
+def _utc_layout(context: Context, value: Value) -> str:
+    """The layout of a string's times, if it can be compared with any time by its bytes."""
+    if value.kind is not Kind.TEXT or value.type.is_text_column:
+        return ""
+    layout = spellings.utc_layout_of(context.spellings(value.type.string_origins))
+    return layout if layout and not time_zones.local_condition(context, value.type.origins) else ""
+
+
+def _just_after(operator: str, compare: Callable[[str], Expression]) -> Expression:
+    """A comparison with a time between two microseconds. ``compare`` takes the earlier one.
+
+    DuckDB would convert the other side to nanoseconds, which only reach from 1677 to 2262.
+    """
+    if is_equality(operator):
+        return (And if operator == EQUAL else Or)((compare(_GREATER), compare(_AT_MOST)))
+    return compare(_GREATER if _GREATER in operator else _AT_MOST)
+
+
 def _special_float(value: Value, operand: Value) -> Value:
     """Beside a float, the literals for NaN and the infinities are floats too."""
     if value.type.sql == sql_types.DOUBLE and operand.literal in SPECIAL_FLOATS:
@@ -275,6 +310,7 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
     if column := value.type.column:
         others = [followed.literal(context, one, column, True) for one in others]
     others = _read_integer_strings(value, [_special_float(value, one) for one in others])
+    others = _read_time_strings(context, value, others)
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if literals and any(isinstance(option, Placeholder) for option in options):
@@ -341,12 +377,12 @@ def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
     if value.kind not in {Kind.TEXT, Kind.MIXED} or value.type.is_text_column:
         return ""
     origins = value.type.string_origins
-    spellings = context.spellings(origins)
+    stored = context.spellings(origins)
     with_times = context.spellings(origins.union(map(text_times.spellings_of_text, times)))
-    if not text_times.has_times(spellings) or text_times.sorts_as_bytes(with_times):
+    if not text_times.has_times(stored) or text_times.sorts_as_bytes(with_times):
         return ""
     local = time_zones.local_condition(context, value.type.origins)
-    return text_times.key_sql("a0", spellings, local)
+    return text_times.key_sql("a0", stored, local)
 
 
 def _with_checked_literal(context: Context, operator: str, value: Value, text: str) -> Expression:
@@ -364,9 +400,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     if (value.kind is Kind.NUMBER or value.type.numeric) and number is not None:
         return compare_values(context, operator, value, number_value(number))
     if value.kind is Kind.TIME and moment is not None:
-        if context.zone and (text_times.has_offset(text) or context.sql_type(value).has_zone):
-            return by_keys(context, operator, value, time_zones.instant_literal(text, moment))
-        return tree.comparison(operator, value.node, instants.time_literal(text, moment))
+        return _with_time(context, value, text, moment, operator)
     if value.type.explicit and _is_json(text):
         return tree.comparison(operator, tree.cast(value.node, "VARCHAR"), literal)
     if not _takes_any_text(context, value, [text]):
@@ -381,6 +415,8 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
         sent = _sent_numbers(value, [number_value(number)])
         found += [compare_values(context, operator, one, number_value(number)) for one in sent]
     string = coercions.text(value)
+    if moment and text[0].isdecimal() and (layout := _utc_layout(context, value)):
+        return tree.comparison(operator, string, tree.string(spellings.in_layout(moment, layout)))
     as_text = tree.comparison(operator, string, literal)
     if truth := _as_boolean(value, text):
         found.append(tree.comparison(operator, truth, tree.cast(literal, "BOOLEAN")))
@@ -403,6 +439,16 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
         return tree.conjunction([*instants.days_around(operator, string, moment), exact]) or exact
     return exact
+
+
+def _with_time(context: Context, value: Value, text: str, moment: str, operator: str) -> Expression:
+    """Compares a typed time with a literal whose canonical form is ``moment``."""
+    floor = instants.without_nanoseconds(moment)
+    if floor != moment and (known := context.sql_type(value)) and not known.has_nanoseconds:
+        return _just_after(operator, partial(_with_time, context, value, text, floor))
+    if context.zone and (text_times.has_offset(text) or context.sql_type(value).has_zone):
+        return by_keys(context, operator, value, time_zones.instant_literal(text, moment))
+    return tree.comparison(operator, value.node, instants.time_literal(text, moment))
 
 
 def _as_boolean(value: Value, text: str) -> Expression | None:

@@ -111,6 +111,27 @@ def layout_of(spellings: Spellings) -> str:
     return next((flag for flag in spellings if flag.startswith(_LAYOUT)), "")
 
 
+def utc_layout_of(spellings: Spellings) -> str:
+    """The layout of strings that sort as their bytes do, unless it has an offset from UTC."""
+    layout = layout_of(spellings) if sorts_as_bytes(spellings) else ""
+    return "" if re.search("[1-9]", layout) else layout
+
+
+def in_layout(moment: str, layout: str) -> str:
+    """A string that sorts among the times of a layout in UTC as the sort key ``moment`` does.
+
+    If the layout has too few digits, it sorts between the two nearest times, and equals neither.
+    """
+    length = _length_without_zone(layout)
+    pairs = zip(layout, moment[:length], strict=False)
+    text = "".join([new if old == "0" else old for old, new in pairs]) + layout[length:]
+    return text + "~" if moment[length:].strip("0T:.Z") else text
+
+
+def _length_without_zone(layout: str) -> int:
+    return len(_LAYOUT) + len(re.split(r"[Z+-]| U", layout[len(_LAYOUT) :])[0])
+
+
 def spellings_of_text(text: str) -> Spellings:
     """The spellings of one string."""
     if key_of(text) is None:
@@ -248,7 +269,7 @@ def has_layout(strings: pa.Array, layout: str) -> _Mask:
     # One row for each position, so that numpy works on long contiguous arrays.
     table = np.ascontiguousarray(_windows(data, starts[found], len(layout)).T)
     table -= np.frombuffer(layout.encode(), np.uint8)[:, None]
-    clock = re.split(r"[Z+-]| U", layout[len(_LAYOUT) :])[0]
+    clock = layout[len(_LAYOUT) : _length_without_zone(layout)]
     highest = ("9999-19-39" + clock.replace("0", "9").replace(":9", ":5")).encode()
     spans = np.zeros((len(layout), 1), np.uint8)
     spans[: len(highest), 0] = [high - ord(low) for high, low in zip(highest, layout, strict=False)]

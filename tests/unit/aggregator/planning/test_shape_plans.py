@@ -136,6 +136,16 @@ def test_a_filled_plan_equals_one_made_for_its_decimals_and_times(asking, column
         assert asking.outcome(sql, []) == expected
 
 
+@pytest.mark.parametrize("sign", ["=", "<>", "<", "<=", ">", ">="])
+def test_one_plan_compares_timestamps_with_all_times_that_have_nanoseconds(asking, sign):
+    sql, times = f"SELECT n FROM c WHERE t {sign} ?", ["10:00:00.1234567", "11:00:00.000000001Z"]
+    with without_templates():
+        expected = [asking.outcome(sql, [f"2024-01-01T{time}"]) for time in times]
+    asking.statements.prepared.clear()
+    assert [asking.outcome(sql, [f"2024-01-01T{time}"]) for time in times] == expected
+    assert asking.statements.prepared.count_entries() == 1
+
+
 def test_one_plan_serves_all_values_of_a_kind(asking: Asking) -> None:
     asking.statements.prepared.clear()
     for value in range(20):
