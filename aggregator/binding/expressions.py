@@ -65,6 +65,7 @@ _LITERALS: Final = {
     "BOOLEAN": types.BOOLEAN,
     "NULL": types.NULL,
     "TIMESTAMP": types.TIMESTAMP,
+    "DATE": types.TIMESTAMP,
 }
 _KEYWORDS: Final = {name: CLOCK[name] for name in CLOCK_COLUMNS} | dict.fromkeys(
     ("current_catalog", "current_role", "current_schema", "session_user", "user"),

@@ -48,7 +48,7 @@ from alder_common.catalog.sharding import Sharding
 from alder_common.lru import LruCache
 from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax import masking, tree
-from alder_common.syntax.nodes import ColumnRef, Expression, Function, Node, Parameter, Query
+from alder_common.syntax.nodes import Cast, ColumnRef, Expression, Function, Node, Parameter, Query
 from alder_common.syntax.parsing import SQL_BYTES_MAX
 from alder_common.telemetry.metrics import Cache
 
@@ -212,7 +212,7 @@ class ShapePlans:
             dict(parsed.reader).get(reader_values.BARE_USER) if parsed.reader else None,
             sorted_numbers,
         )
-        values = [named[one.name] if type(one) is Parameter else one for one in parsed.values]
+        values = [_with_parameter(one, named) for one in parsed.values]
         fillings = {} if is_large else _describe_values(values, parsed.shape.roles, zone)
         rest = (
             options,
@@ -386,6 +386,12 @@ def _find_misfits(bound: Bound, nodes: Sequence[Node], roles: Mapping[int, Role]
             unfit.add(Role.SEARCH)
     misfits = shapes.find_misfits(nodes, bound.bindings.field_of)
     return misfits.union(at for at, role in roles.items() if role in unfit)
+
+
+def _with_parameter(value: Expression, given: Mapping[str, Expression]) -> Expression:
+    if type(value) is Cast and type(value.child) is Parameter:
+        return value.replace(child=given[value.child.name])
+    return given[value.name] if type(value) is Parameter else value
 
 
 def _describe_values(

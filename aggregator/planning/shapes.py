@@ -133,7 +133,7 @@ def find_misfits(nodes: Sequence[Node], field_of: FieldOf) -> frozenset[int]:
             if not isinstance(value, Placeholder) or value.kind == "NANOSECOND_STRING":
                 continue
             if isinstance(column, TextTime):
-                uses[value.number] -= isinstance(node, Comparison) and value.kind == "TIMESTAMP"
+                uses[value.number] -= isinstance(node, Comparison) and value.is_typed_time
             elif field := _compared_field(column, field_of):
                 # An IN list of times in strings is bound as an OR.
                 is_plain = isinstance(node, Comparison) or value.kind != "TIME_STRING"
@@ -255,7 +255,9 @@ def _unnests(query: Query) -> bool:
 
 def _is_value(node: Expression) -> bool:
     match node:
-        case Constant() | Parameter() | Argument() | Cast(Constant(), TypeName("TIMESTAMP")):
+        case Constant() | Parameter() | Argument() | Cast(Parameter()):
+            return True
+        case Cast(Constant(), TypeName("TIMESTAMP")):
             return True
     return False
 

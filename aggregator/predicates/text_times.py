@@ -46,7 +46,7 @@ def look_up(node: Expression, columns: Columns) -> Lookup | None:
 def _bound_writer(value: Expression) -> Callable[[TextBound], str] | None:
     """The function that writes a bound for this time as JSON; None if the value is no time."""
     if isinstance(value, Placeholder):
-        return value.bound_mark if value.kind == "TIMESTAMP" else None
+        return value.bound_mark if value.is_typed_time else None
     try:
         moment = datetime.fromisoformat((time_literal(value) or ("", ""))[1])
     except ValueError:

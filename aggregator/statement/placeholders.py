@@ -30,12 +30,14 @@ COLUMN_TYPES: Final[Mapping[str, frozenset[str]]] = {
     "INTEGER": frozenset({"INTEGER", "BIGINT", "DOUBLE"}),
     "NUMERIC": frozenset({"DOUBLE"}),
     "TIMESTAMP": frozenset({"TIMESTAMP"}),
+    "DATE": frozenset({"TIMESTAMP"}),
     "TIME_STRING": frozenset({"TIMESTAMP"}),
     "NANOSECOND_STRING": frozenset({"TIMESTAMP"}),
     "DATE_STRING": frozenset({"TIMESTAMP", "DATE"}),
 }
 """For each kind, the types of columns that all its values are compared with in the same way.
 
+The SQL of a DATE is its midnight. Beside dates, the binder makes it a DATE_STRING.
 A NANOSECOND_STRING lies between two microseconds. Its SQL is the earlier one, so it fits only where
 the binder has changed the comparison, and made it a TIME_STRING.
 """
@@ -54,6 +56,11 @@ sum is still a valid LIMIT in DuckDB, and has as many digits, so no mark is a pa
 PLAIN_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
 _SQL_TYPES: Final = {"INTEGER": "BIGINT", "NUMERIC": "DOUBLE"}
 _EXACT_IN_DOUBLE: Final = 1 << 53
+_TYPE_ALIASES: Final = {
+    "INT2": "SMALLINT", "INT4": "INTEGER", "INT8": "BIGINT", "FLOAT8": "DOUBLE", "TEXT": "VARCHAR",
+}  # fmt: skip
+_INTEGER_ENDS: Final = {"SMALLINT": 1 << 15, "INTEGER": 1 << 31, "BIGINT": 1 << 63}
+_FLOAT: Final = re.compile(r"-?\d{1,15}(\.\d{1,30})?(e-\d\d)?", re.ASCII)
 _NUMERAL: Final = re.compile(r"0|-?[1-9]\d{0,14}", re.ASCII)
 _SHORT_DECIMAL: Final = re.compile(r"-?(?=[\d.]{3,16}\Z)\d+\.\d+", re.ASCII)
 
@@ -75,7 +82,7 @@ class TextBound(NamedTuple):
 class Placeholder(Expression, frozen=True):
     """The value with this number. Its ``kind`` is empty until the values of a query are known.
 
-    With a ``layout``, it is a time that is written as the strings that it is compared with are.
+    With a ``layout``, it is a time that is written like the values that it is compared with.
     """
 
     number: int
@@ -91,6 +98,11 @@ class Placeholder(Expression, frozen=True):
     def is_time(self) -> bool:
         """True if it stands for a timestamp, or for a string that spells a time."""
         return "TIMESTAMP" in COLUMN_TYPES[self.kind]
+
+    @property
+    def is_typed_time(self) -> bool:
+        """True if it stands for a TIMESTAMP or a DATE, beside which strings are read as times."""
+        return self.kind in {"TIMESTAMP", "DATE"}
 
     @property
     def json_mark(self) -> str:
@@ -120,7 +132,7 @@ class Filling(NamedTuple):
     phrases: tuple[Words, ...] = ()
     """Those of a text query."""
     moment: str = ""
-    """The sort key of a string that spells a time."""
+    """The sort key of a date, or of a string that spells a time."""
 
 
 Fillings = Mapping[int, Filling]
@@ -162,6 +174,7 @@ def read_row_count(node: Node | None, end: int) -> int | None:
 @lru_cache(256)
 def describe_row_count(value: Expression, least: int) -> Filling | None:
     """Like :func:`describe_value`, for a LIMIT or OFFSET."""
+    value = _without_needless_cast(value)
     is_short = isinstance(value, Constant) and len(value.text) < 18
     count = tree.row_count(value, ROWS_MAX) if is_short else None
     return None if count is None or count < least else Filling("ROWS", str(count), "")
@@ -175,7 +188,7 @@ def describe_moment(moment: datetime) -> Filling:
 
 def describe_value(value: Expression) -> Filling | None:
     """None for a value that no placeholder can stand for, because a plan may depend on it."""
-    match value:
+    match value := _without_needless_cast(value):
         case Constant("INTEGER", text) if len(text) < 18 and abs(int(text)) < _EXACT_IN_DOUBLE:
             return Filling("INTEGER", text, str(int(text)))
         case Constant("NUMERIC", text) if _SHORT_DECIMAL.fullmatch(text):
@@ -186,28 +199,56 @@ def describe_value(value: Expression) -> Filling | None:
             return _describe_string(
                 "INTEGER_STRING" if _NUMERAL.fullmatch(text) else "STRING", text
             )
-    return _describe_time(value, "TIMESTAMP") if isinstance(value, Cast) else None
+        case Cast(Constant("STRING", text)):
+            return _describe_cast(text, _cast_type(value))
+    return None
+
+
+def _cast_type(value: Expression) -> str:
+    """The type of a plain cast, by DuckDB's main name for it; "" for any other expression."""
+    match value:
+        case Cast(_, TypeName(name, (), ()), False):
+            return _TYPE_ALIASES.get(name.upper(), name.upper())
+    return ""
+
+
+def _without_needless_cast(value: Expression) -> Expression:
+    """Drivers cast parameters to the types that these have anyway, as in ``id = $1::INTEGER``."""
+    match value:
+        case Cast(Constant("INTEGER" | "STRING", text)) if _NUMERAL.fullmatch(text):
+            if abs(int(text)) < _INTEGER_ENDS.get(_cast_type(value), 0):
+                return tree.integer(int(text))
+        case Cast(Cast() as child) if _cast_type(value) == _cast_type(child):
+            return child
+    return value
+
+
+def _describe_cast(text: str, sql_type: str) -> Filling | None:
+    sql = f"CAST({quote_string(text)} AS {sql_type})"
+    if sql_type == "DOUBLE" and _FLOAT.fullmatch(text):
+        return Filling("NUMERIC", sql, repr(float(text)))
+    if sql_type == "VARCHAR" and (filling := describe_value(tree.string(text))):
+        # Unlike a literal, it is no number beside numbers, and no time beside times.
+        return None if filling.moment else filling._replace(kind="STRING")
+    if sql_type == "DATE" and (filling := _describe_cast(f"{text} 00:00:00", "TIMESTAMP")):
+        return filling._replace(kind="DATE", moment=key_of(text) or "")
+    if sql_type == "TIMESTAMP":
+        # Text bounds are computed in Python, which has no hour 24, and may be a day away.
+        is_usual = "0002" < text < "9999" and text[11:13] < "24"
+        if is_usual and PLAIN_TIME.fullmatch(text) and key_of(text):
+            return Filling(sql_type, sql, f'"{text}"')
+    return None
 
 
 def _describe_time_string(text: str, moment: str) -> Filling | None:
     if not text[0].isdecimal():  # Among words, such a time has a place of its own.
         return None
     floor = instants.without_nanoseconds(moment)
+    if isinstance(literal := instants.time_literal(text, floor), Constant):
+        return _describe_string("DATE_STRING", text)._replace(moment=moment)
     kind = "TIME_STRING" if floor == moment else "NANOSECOND_STRING"
-    filling = _describe_time(instants.time_literal(text, floor), kind)
-    return filling and filling._replace(moment=moment)
-
-
-def _describe_time(value: Expression, kind: str) -> Filling | None:
-    match value:
-        case Constant(_, day):
-            return _describe_string("DATE_STRING", day)
-        case Cast(Constant("STRING", text), TypeName("TIMESTAMP", (), ()), False):
-            # Text bounds are computed in Python, which has no hour 24, and may be a day away.
-            is_usual = "0002" < text < "9999" and text[11:13] < "24"
-            if is_usual and PLAIN_TIME.fullmatch(text) and key_of(text):
-                return Filling(kind, f"CAST('{text}' AS TIMESTAMP)", f'"{text}"')
-    return None
+    filling = describe_value(literal)
+    return filling and filling._replace(kind=kind, moment=moment)
 
 
 def _describe_string(kind: str, text: str) -> Filling:

@@ -99,8 +99,9 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         if right.literal is not None and column.labels and not is_equality(operator):
             return followed.compare_label(operator, left, right, column)
     right = _special_float(left, right)
-    [right] = _read_time_strings(context, left, _read_integer_strings(left, [right]))
+    [right] = _read_in_layout(context, left, _read_integer_strings(left, [right]))
     if isinstance(right.node, Placeholder) and right.is_string_literal:
+        left = time_zones.strip_conversion(left) if right.node.is_time else left
         if right.node.kind == "NANOSECOND_STRING" and operator not in NULL_SAFE:
             floor = right.node.replace(kind="TIME_STRING")
             return _just_after(operator, lambda sign: tree.comparison(sign, left.node, floor))
@@ -202,12 +203,16 @@ def _read_integer_strings(value: Value, operands: list[Value]) -> list[Value]:
     return [Value(node.replace(kind="INTEGER"), types.NUMBER) for node in nodes]
 
 
-def _read_time_strings(context: Context, value: Value, operands: list[Value]) -> list[Value]:
-    """Beside strings in one layout, placeholders for times stand for strings in that layout."""
+def _read_in_layout(context: Context, value: Value, operands: list[Value]) -> list[Value]:
+    """Beside dates, or strings in one layout, placeholders for times are written in that layout."""
 
     def read(operand: Value) -> Value:
         node = operand.node
-        if isinstance(node, Placeholder) and node.is_string and node.is_time:
+        if not isinstance(node, Placeholder):
+            return operand
+        if node.kind == "DATE" and value.type.sql == sql_types.DATE:
+            return Value(node.replace(kind="DATE_STRING", layout=spellings.DATE_LAYOUT), types.TEXT)
+        if node.is_string and node.is_time:
             layout = _utc_layout(context, value)
             if layout and not coercions.unreadable_time(context, value):
                 return Value(node.replace(kind="STRING", layout=layout), types.TEXT)
@@ -310,7 +315,7 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
     if column := value.type.column:
         others = [followed.literal(context, one, column, True) for one in others]
     others = _read_integer_strings(value, [_special_float(value, one) for one in others])
-    others = _read_time_strings(context, value, others)
+    others = _read_in_layout(context, value, others)
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if literals and any(isinstance(option, Placeholder) for option in options):

@@ -11,6 +11,7 @@ from typing import Final
 
 from aggregator.statement import instants
 from aggregator.statement.instants import Instant
+from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.templates import fill_template
 from aggregator.values import types
@@ -77,6 +78,8 @@ def strip_conversion(value: Value) -> Value:
 
 def in_utc(local: Expression) -> Expression:
     """The TIMESTAMP in UTC for a date, a local time or an instant."""
+    if isinstance(local, Placeholder) and local.is_time:  # Then the zone is UTC.
+        return local
     return tree.function("timezone", tree.string("UTC"), tree.cast(local, "TIMESTAMPTZ"))
 
 

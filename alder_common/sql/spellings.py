@@ -34,8 +34,8 @@ NUMBER: Final = "number"
 """Some string parses as a finite number."""
 DIGIT: Final = "digit"
 """Some string begins with a digit and is not a time. DATED and ANY_TIME imply this flag."""
-_LAYOUT: Final = "0000-00-00"
-"""The start of a layout: an ISO time whose digits, except those of its offset, are zeros."""
+DATE_LAYOUT: Final = "0000-00-00"
+"""The start of every layout: an ISO time whose digits, except those of its offset, are zeros."""
 ISO: Final = "iso"
 """All times are in the common ISO formats, which DuckDB's cast parses."""
 DATED: Final = "dated"
@@ -108,7 +108,7 @@ def begins_with_date(spellings: Spellings) -> bool:
 
 def layout_of(spellings: Spellings) -> str:
     """The layout that all times share, such as 0000-00-00T00:00:00+02:00; empty if none."""
-    return next((flag for flag in spellings if flag.startswith(_LAYOUT)), "")
+    return next((flag for flag in spellings if flag.startswith(DATE_LAYOUT)), "")
 
 
 def utc_layout_of(spellings: Spellings) -> str:
@@ -129,7 +129,7 @@ def in_layout(moment: str, layout: str) -> str:
 
 
 def _length_without_zone(layout: str) -> int:
-    return len(_LAYOUT) + len(re.split(r"[Z+-]| U", layout[len(_LAYOUT) :])[0])
+    return len(DATE_LAYOUT) + len(re.split(r"[Z+-]| U", layout[len(DATE_LAYOUT) :])[0])
 
 
 def spellings_of_text(text: str) -> Spellings:
@@ -269,7 +269,7 @@ def has_layout(strings: pa.Array, layout: str) -> _Mask:
     # One row for each position, so that numpy works on long contiguous arrays.
     table = np.ascontiguousarray(_windows(data, starts[found], len(layout)).T)
     table -= np.frombuffer(layout.encode(), np.uint8)[:, None]
-    clock = layout[len(_LAYOUT) : _length_without_zone(layout)]
+    clock = layout[len(DATE_LAYOUT) : _length_without_zone(layout)]
     highest = ("9999-19-39" + clock.replace("0", "9").replace(":9", ":5")).encode()
     spans = np.zeros((len(layout), 1), np.uint8)
     spans[: len(highest), 0] = [high - ord(low) for high, low in zip(highest, layout, strict=False)]

@@ -21,6 +21,7 @@ from alder.v1 import query_pb2
 from alder_common.catalog.schema import Schema
 
 FIELDS = {"s": "string", "n": "int", "f": "float", "b": "bool", "o.p": "string", "t": "timestamp"}
+FIELDS |= {"d": "date"}
 SCHEMA = Schema(1, {path: frozenset({tag}) for path, tag in FIELDS.items()}, False)
 COLLECTION = Collection("c", 1, shards=(Shard(0, 0, 4096, "leaf"),), epoch=1)
 STATEMENTS = (
@@ -98,7 +99,9 @@ def without_templates() -> Iterator[None]:
         yield
 
 
-def _parameter(value: str | int | query_pb2.ParameterList) -> query_pb2.Parameter:
+def _parameter(value) -> query_pb2.Parameter:
+    if isinstance(value, query_pb2.Parameter):
+        return value
     if isinstance(value, str):
         return query_pb2.Parameter(string_value=value)
     if isinstance(value, query_pb2.ParameterList):
@@ -143,6 +146,18 @@ def test_one_plan_compares_timestamps_with_all_times_that_have_nanoseconds(askin
         expected = [asking.outcome(sql, [f"2024-01-01T{time}"]) for time in times]
     asking.statements.prepared.clear()
     assert [asking.outcome(sql, [f"2024-01-01T{time}"]) for time in times] == expected
+    assert asking.statements.prepared.count_entries() == 1
+
+
+@pytest.mark.parametrize(("column", "ending"), [("d", ""), ("t", " 00:00:00")])
+def test_one_plan_compares_dates_and_timestamps_with_all_dates(asking, column, ending):
+    asking.statements.prepared.clear()
+    for day in (1, 2):
+        value = query_pb2.Parameter(date_value=day)
+        plan = asking.outcome(f"SELECT n FROM c WHERE {column} >= ?", [value])
+        [term] = plan.reads[0].fragment.terms
+        assert term.values_json == [f'"1970-01-0{day + 1}{ending}"']
+        assert f"'1970-01-0{day + 1}{ending}'" in plan.reads[0].fragment.sql
     assert asking.statements.prepared.count_entries() == 1
 
 
