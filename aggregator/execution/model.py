@@ -169,7 +169,6 @@ class Run:
         quickly.
         """
         self.plan_us = self.scatter_us = self.finish_us = 0
-        self.prepared = None
         self.progress.stage = Stage.WAITING
         self.progress.rows_gathered = self.progress.size_bytes_gathered = 0
         self.progress.begin_attempt()

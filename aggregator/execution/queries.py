@@ -199,6 +199,7 @@ class Queries:
 
     async def answer(self, run: Run) -> Answered:
         """Runs a query, and prepares all that its statement still lacks."""
+        run.prepared = None  # A cancelled attempt keeps its plan, for logs and metrics.
         try:
             allowed = await self.authorize(run)
             step = partial(self.run_plan, run)
