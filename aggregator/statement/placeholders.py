@@ -66,7 +66,7 @@ _SHORT_DECIMAL: Final = re.compile(r"-?(?=[\d.]{3,16}\Z)\d+\.\d+", re.ASCII)
 
 
 class TextBound(NamedTuple):
-    """A bound for strings that spell times: the start of a time, after adding some ``days``."""
+    """A bound for strings that parse as times: the start of a time, after adding some ``days``."""
 
     days: int
     separator: str
@@ -96,7 +96,7 @@ class Placeholder(Expression, frozen=True):
 
     @property
     def is_time(self) -> bool:
-        """True if it stands for a timestamp, or for a string that spells a time."""
+        """True if it stands for a timestamp, or for a string that parses as a time."""
         return "TIMESTAMP" in COLUMN_TYPES[self.kind]
 
     @property
@@ -132,7 +132,7 @@ class Filling(NamedTuple):
     phrases: tuple[Words, ...] = ()
     """Those of a text query."""
     moment: str = ""
-    """The sort key of a date, or of a string that spells a time."""
+    """The sort key of a date, or of a string that parses as a time."""
 
 
 Fillings = Mapping[int, Filling]

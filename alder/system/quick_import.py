@@ -2,16 +2,20 @@
 
 import gc
 import os
+import sys
 from importlib import import_module
 from types import ModuleType
 
 
 def quick_import(name: str) -> ModuleType:
-    """Imports a module with the garbage collector off, since imports create little garbage."""
+    """Imports a module out of the garbage collector's sight, as imports create little garbage."""
+    if name in sys.modules:
+        return sys.modules[name]
     # numpy would start a thread for each core, for matrix products that Alder does not need.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     gc.disable()
     try:
         return import_module(name)
     finally:
+        gc.freeze()  # Otherwise the next collection would visit all the new objects.
         gc.enable()

@@ -1,4 +1,4 @@
-"""A string that spells a time is compared exactly, in any format, and needs no plan of its own."""
+"""A time in a string is compared exactly, in any format, and needs no plan of its own."""
 
 import operator
 import random
