@@ -10,12 +10,14 @@ import threading
 from array import array
 from collections.abc import Callable, Sequence
 from functools import lru_cache
+from itertools import pairwise
 from typing import Final, NamedTuple, Protocol
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder_common.compiled.interpreter import key_of
 from alder_common.fragments.derived_columns import derived_column
 from leaf.compiled import fetch_source as loop
 from leaf.compiled import value_source
@@ -61,6 +63,7 @@ _KINDS: Final = {
 }
 _FIRST_BYTES: Final = 16 << 10
 _VALUE_BYTES: Final = 24
+_JSON_BYTES: Final = 1 << 10
 """First guesses at the size of a result."""
 _BRIEF_BYTES: Final = 1 << 20
 _BYTES_MAX: Final = 32 << 20
@@ -107,11 +110,12 @@ _MISSES: Final = _Misses()
 
 
 class Outputs(NamedTuple):
-    """The names that a fetch can write, their Arrow types, and its instructions."""
+    """The names that a fetch can write, their Arrow types, its instructions, and a row's size."""
 
     names: Sequence[str]
     kinds: Sequence[pa.DataType]
     words: array[int]
+    guessed_bytes: int
 
 
 def type_of(name: str) -> pa.DataType:
@@ -138,7 +142,8 @@ def outputs_of(names: tuple[str, ...]) -> Outputs:
             known.append(name)
             kinds.append(kind)
             words += output
-    return Outputs(known, kinds, words)
+    guessed_bytes = sum(_JSON_BYTES if name[0] == JSON_MARK else _VALUE_BYTES for name in known)
+    return Outputs(known, kinds, words, guessed_bytes)
 
 
 class PageReader:
@@ -181,7 +186,7 @@ class PageReader:
             self.work.may_take_long()
         fetch, hits = LIBRARY.functions[loop.fetch,], run[HITS]
         wanted = run[ADDRESS], words.buffer_info()[0], count, positions.ctypes.data, rows
-        data = bytearray(max(_FIRST_BYTES, rows * count * _VALUE_BYTES))
+        data = bytearray(max(_FIRST_BYTES, min(rows * outputs.guessed_bytes, _BYTES_MAX)))
         while True:
             run[HITS] = 0
             size = fetch(*wanted, ctypes.addressof(ctypes.c_char.from_buffer(data)), len(data))
@@ -194,7 +199,11 @@ class PageReader:
                 self.work.check()
                 if sum([len(block) for (block,) in self.held.values()]) > _HELD_BYTES_MAX:
                     raise Unreadable
-                supply(self.load_missed())
+                is_sound = run[MISSED] <= MISSES_MAX and size <= len(data)
+                missed = self.load_missed()
+                if is_sound:  # Otherwise the texts are cut off, or a failure may be unlisted.
+                    self._hold_finished(words, positions, data)
+                supply(missed)
             elif size <= len(data):
                 break
             if size > len(data):
@@ -209,6 +218,21 @@ class PageReader:
             _array(kind, rows, whole, words[at : at + OUTPUT_WORDS])
             for kind, at in zip(outputs.kinds, range(0, len(words), OUTPUT_WORDS), strict=True)
         ]
+
+    def hold_text(self, name: int, position: int, text: bytes | bytearray | None) -> None:
+        """Supplies the fetch with the text of a row or of a slot."""
+        key = key_of(-(name << 1), loop.SUPPLIED | position)
+        self.held[key] = (b"" if text is None else b"+" + text,)
+
+    def _hold_finished(self, words: array[int], positions: Positions, data: bytearray) -> None:
+        """Keeps the JSON of the rows that had no miss, so that the next call only copies it."""
+        for at in range(0, len(words), OUTPUT_WORDS):
+            if words[at + loop.KIND] == loop.JSON:
+                offsets = np.frombuffer(data, np.int32, len(positions) + 1, words[at + loop.DATA])
+                spans = pairwise((offsets + words[at + loop.STRINGS]).tolist())
+                for position, (begin, end) in zip(positions.tolist(), spans, strict=True):
+                    if begin < end:
+                        self.hold_text(words[at + loop.SOURCE], position, data[begin:end])
 
     def load_missed(self) -> list[Miss]:
         """Loads what the last call has missed, other than hidden rows and texts: returns these."""

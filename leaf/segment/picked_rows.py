@@ -20,8 +20,6 @@ from alder.catalog.paths import split
 from alder_common.arrays.buffers import numbers_of, single_array
 from alder_common.arrays.json_tokens import offsets_of, ranges
 from alder_common.catalog.members import LIST, list_path
-from alder_common.compiled.interpreter import key_of
-from leaf.compiled.fetch_source import SUPPLIED
 from leaf.compiled.page_source import ROW_BITS, ROW_MASK
 from leaf.format.document_templates import QUOTED, Slot, Style
 from leaf.format.json_objects import UnsureError, object_text
@@ -227,16 +225,12 @@ class PickedRows:
             if (text := _cut_out(self.pages.parts[place], number, row)) is None:
                 wanted.setdefault(number, []).append(place << ROW_BITS | row)
             else:
-                self._hold(number, [place << ROW_BITS | row], [text or None])
+                self.pages.hold_text(number, place << ROW_BITS | row, text or None)
         for number, positions in wanted.items():
             name, rows = name_of(number), self.at(np.array(positions))
             texts = rows._json_texts(name) if name[0] == JSON_MARK else rows._slot_texts(name)
-            self._hold(number, positions, texts)
-
-    def _hold(self, name: int, positions: Sequence[int], texts: Sequence[bytes | None]) -> None:
-        for position, text in zip(positions, texts, strict=True):
-            key = key_of(-(name << 1), SUPPLIED | position)
-            self.pages.held[key] = (b"" if text is None else b"+" + text,)
+            for position, text in zip(positions, texts, strict=True):
+                self.pages.hold_text(number, position, text)
 
     def _slot_texts(self, name: str) -> Sequence[bytes | None]:
         """All are None if any can't be written. The readers of whole rows then report why."""

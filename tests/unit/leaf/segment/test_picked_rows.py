@@ -1,5 +1,6 @@
 """The compiled loops read lists of objects of many segments, and only the pages of their rows."""
 
+import json
 import random
 from contextlib import suppress
 
@@ -8,13 +9,15 @@ import pyarrow as pa
 import pytest
 import volume
 from asked_shard import asked_shard, calls_of
-from checked_loops import damage_blocks
+from checked_loops import damage_blocks, with_checked_indexes
 
+from leaf.compiled import fetch_source
+from leaf.compiled.library import LIBRARY
 from leaf.engine.duckdb_pool import Cancellation, NeedsThread
 from leaf.scan.found_rows import FoundRows
 from leaf.scan.row_values import ValueReader
 from leaf.segment import page_reader, raw_blocks
-from leaf.segment.picked_rows import PickedRows
+from leaf.segment.picked_rows import WHOLE_DOCUMENTS, PickedRows
 from leaf.snapshot.selection import SelectedRows
 
 SIZES = [30_000, 50, 9_000]
@@ -72,6 +75,33 @@ def test_one_row_reads_one_page_of_each_column(segments, monkeypatch):
     assert rows.picked((NAME,))[NAME].null_count == 0
     # The text, the lengths, three members, and two dictionaries, of which one has a head.
     assert 0 < sum(len(addresses) for _, addresses in fetches) <= 8
+
+
+def test_a_miss_does_not_fill_in_the_other_documents_again(tmp_path, monkeypatch):
+    rng, fill, filled = random.Random(2), fetch_source._fill, []
+
+    def counted(run, template, position, *target):
+        if (size := fill(run, template, position, *target)) > 0:
+            filled.append(position)
+        return size
+
+    sent = [
+        {"n": n, "text": rng.choice(["x" * 200, f'"{n}"']), f"rare{n % 40 // 36 * n % 7}": n / 8}
+        for n in range(20_000)
+    ]
+    with asked_shard(tmp_path) as asked:
+        asked.push(sent, seal=True)
+        (segment,) = asked.shard.view.segments
+        monkeypatch.setattr(fetch_source, "_fill", counted)
+        in_python = with_checked_indexes(fetch_source.fetch)
+        monkeypatch.setitem(LIBRARY.functions, (fetch_source.fetch,), in_python)
+        # Each round finds some of its pages and templates in the cache, and misses others.
+        for end in 20, 8_000, 20_000:
+            filled.clear()
+            rows = np.sort(rng.sample(range(end), 20))
+            texts = joined([(segment, rows)]).values((WHOLE_DOCUMENTS,))[WHOLE_DOCUMENTS]
+            assert [*map(json.loads, texts.to_pylist())] == [sent[n] for n in rows]
+            assert 0 < len(filled) == len({*filled})
 
 
 def test_a_page_evicts_others_only_when_it_is_missed_again(segments, monkeypatch):
