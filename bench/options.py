@@ -10,7 +10,7 @@ from bench.peers.kinds import KINDS
 
 RESULTS: Final = Path(__file__).parent / "results"
 ROWS: Final = (
-    "load-json", "disk-usage", "lookups", "aggregations", "overload", "live-queries",
+    "live-mix", "load-json", "disk-usage", "lookups", "aggregations", "overload", "live-queries",
     "freshness", "application", "subscriptions", "moving-dashboard", "rollups",
     "selective-filters", "selective-queries", "query-forms", "rare-words", "postgres-protocol",
     "web-analytics", "orders", "joins", "joins-sharded", "lists", "object-storage",
@@ -18,6 +18,8 @@ ROWS: Final = (
     "postgres-source",
 )  # fmt: skip
 """The rows, in the order in which they run and are shown."""
+PEERS: Final = (*KINDS, "pinot", "mongodb")
+"""The last two run only in `live-mix`."""
 
 
 def _size[T](default: T, meaning: str) -> T:
@@ -33,6 +35,13 @@ class Options:
     With the defaults, all rows together take about an hour on two cores.
     """
 
+    mix_orders: int = _size(2_000_000, "orders that `live-mix` loads first; 1,000 for each tenant")
+    mix_seed: int = _size(
+        1, "seed of the data, the skew, the updates and the queries of `live-mix`"
+    )
+    mix_rounds: int = _size(2, "how often `live-mix` runs each system in turn")
+    mix_steps: int = _size(3, "steps in which `live-mix` runs all clients beside the stream")
+    mix_step_s: float = _size(10.0, "seconds of each step of `live-mix`")
     events: int = _size(1_000_000, "JSONBench events in most rows; lines in `load-access-log`")
     search_events: int = _size(3_000_000, "JSONBench events in `selective-filters`")
     kind_events: int = _size(500_000, "events of each kind in `load-json-kinds`")
@@ -111,6 +120,10 @@ class Options:
 
 
 SHORT: Final = Options(
+    mix_orders=30_000,
+    mix_rounds=1,
+    mix_steps=1,
+    mix_step_s=1.0,
     events=60_000,
     search_events=120_000,
     kind_events=2_000,
@@ -182,7 +195,7 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
         help="run a smoke test with small sizes; its figures are meaningless",
     )
     parser.add_argument(
-        "--peers", default=",".join(KINDS), help=f"systems to compare with: {', '.join(KINDS)}"
+        "--peers", default=",".join(PEERS), help=f"systems to compare with: {', '.join(PEERS)}"
     )
     parser.add_argument(
         "--beside",
@@ -217,8 +230,8 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
     if unknown := sorted(set(chosen) - set(ROWS)):
         parser.error(f"unknown row {', '.join(unknown)}; choose from {', '.join(ROWS)}")
     peers = tuple(name.strip() for name in given.peers.split(","))
-    if unknown := sorted(set(peers) - set(KINDS)):
-        parser.error(f"unknown peer {', '.join(unknown)}; choose from {', '.join(KINDS)}")
+    if unknown := sorted(set(peers) - set(PEERS)):
+        parser.error(f"unknown peer {', '.join(unknown)}; choose from {', '.join(PEERS)}")
     sizes = {size.name: getattr(given, size.name) for size in fields(Options)}
     changes = {name: value for name, value in sizes.items() if value is not None}
     options = replace(SHORT if given.short else Options(), **changes)

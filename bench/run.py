@@ -19,6 +19,7 @@ from rich.console import Console
 from bench import options, page, report
 from bench.harness import call_plain_paths, commits
 from bench.live import application, small_appends, subscriptions
+from bench.mix.row import live_mix
 from bench.report import Row
 from bench.rows import (
     analytics,
@@ -47,6 +48,7 @@ from bench.rows import (
 from bench.world import World
 
 FUNCTIONS: Final[dict[str, Callable[[World], Row]]] = {
+    "live-mix": live_mix,
     "load-json": ingest.load,
     "disk-usage": ingest.size,
     "lookups": lookup.lookup,

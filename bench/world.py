@@ -15,7 +15,7 @@ from rich.markup import escape
 
 from bench.generators import jsonbench
 from bench.harness.alder import Alder, Load
-from bench.options import Options
+from bench.options import PEERS, Options
 from bench.peers.base import MissingError, Peer
 from bench.peers.kinds import KINDS
 
@@ -42,7 +42,7 @@ class World:
         self.options = options
         self.scratch = scratch
         self.console = console
-        self.missing = {name: "left out by --peers" for name in KINDS if name not in invited}
+        self.missing = {name: "left out by --peers" for name in PEERS if name not in invited}
         """The peers that don't run, each with the reason."""
         self.loads: list[Load] = []
         """The measurements of each load of the events file into Alder."""

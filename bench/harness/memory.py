@@ -19,8 +19,8 @@ class Peak:
     reached a peak 2 % above the last reading.
     """
 
-    def __init__(self, pid: int) -> None:
-        self._root = psutil.Process(pid)
+    def __init__(self, pid: int, interval_s: float = INTERVAL_S) -> None:
+        self._root, self._interval_s = psutil.Process(pid), interval_s
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._sample, daemon=True)
         self.rss_bytes = self.pss_bytes = 0
@@ -40,7 +40,7 @@ class Peak:
 
     def _sample(self) -> None:
         read_at_bytes = 0
-        while not self._over.wait(INTERVAL_S):
+        while not self._over.wait(self._interval_s):
             with contextlib.suppress(psutil.NoSuchProcess):
                 self.rss_bytes = max(self.rss_bytes, tree_rss_bytes(self._root, False))
                 if self.rss_bytes > read_at_bytes * _PSS_STEP:
