@@ -13,6 +13,8 @@ from bench.harness.alder import Alder
 from bench.harness.versions import OTHER, OURS
 from bench.mix.clickhouse import run_clickhouse
 from bench.mix.measure import CLIENTS, Inputs, Measured, Step, measure, measure_at_rest
+from bench.mix.mongodb import run_mongodb
+from bench.mix.pinot import run_pinot
 from bench.mix.systems import Starter, System, run_alder
 from bench.mix.workload import MEASURED, RATE, Kind, Workload
 from bench.peers.base import MissingError
@@ -21,7 +23,11 @@ from bench.world import World
 
 _CLICKHOUSE: Final = "chdb"
 _RIVALS: Final = (_CLICKHOUSE, "pinot")
-_PEERS: Final[Mapping[str, Starter]] = {_CLICKHOUSE: run_clickhouse}
+_PEERS: Final[Mapping[str, Starter]] = {
+    _CLICKHOUSE: run_clickhouse,
+    "pinot": run_pinot,
+    "mongodb": run_mongodb,
+}
 _LEVEL_STEPS_MIN: Final = 8
 Runs = Sequence[Measured]
 Judge = Callable[[float, Mapping[str, float]], Iterable[Verdict | None]]
