@@ -10,7 +10,7 @@ numbers instead, because the planner adds them up and puts them into integer fie
 import re
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass, replace
 from operator import attrgetter, itemgetter
 from typing import Any, Final, cast
 
@@ -19,7 +19,7 @@ from google.protobuf.message import Message
 from aggregator.planning.clock_times import ClockTime
 from aggregator.planning.prepared_sql import with_parameters
 from aggregator.planning.shapes import Role
-from aggregator.reads.plan import Plan
+from aggregator.reads.plan import Plan, Read
 from aggregator.statement import placeholders, search_marks, words
 from aggregator.statement.placeholders import (
     LIMIT_MARK,
@@ -75,12 +75,14 @@ class LookupTemplate:
     """All that varies in a plan whose only fragment may be a lookup on its leaves.
 
     ``fill`` gives the JSON of each term's values, the fragment's limit, and the plan's ``direct``.
-    ``is_kept``: the last leaves that got the fragment have kept it as a lookup.
+    ``is_kept``: the last leaves that got the fragment have kept it as a lookup. ``pause_runs``:
+    so many runs of a join don't try it.
     """
 
     plan_id: int
     fill: _Fill
     is_kept: bool = False
+    pause_runs: int = 0
 
 
 class BoundPlan:
@@ -89,7 +91,7 @@ class BoundPlan:
     The ``outline`` still has marks. It serves for all that does not depend on the values.
     """
 
-    __slots__ = ("_fill", "_plan", "lookup", "now_us", "outline", "values")
+    __slots__ = ("_fill", "_plan", "join", "lookup", "now_us", "outline", "values")
 
     def __init__(
         self,
@@ -98,8 +100,9 @@ class BoundPlan:
         values: Sequence[str | int] = (),
         now_us: int | None = None,
         lookup: LookupTemplate | None = None,
+        join: JoinTemplate | None = None,
     ) -> None:
-        self.outline, self.values, self.lookup = outline, values, lookup
+        self.outline, self.values, self.lookup, self.join = outline, values, lookup, join
         self.now_us = outline.now_us if now_us is None else now_us
         self._fill, self._plan = fill, None if fill else outline
 
@@ -120,13 +123,53 @@ class BoundPlan:
         ]
 
 
+@dataclass(frozen=True, slots=True)
+class JoinTemplate:
+    """The plan to run if one table of a join is read by a lookup, and the others are small.
+
+    ``lookups`` has the tables with an equality.
+    """
+
+    outline: Plan
+    fill: _Fill | None
+    lookups: Mapping[str, LookupTemplate]
+
+    def bind(self, usual: BoundPlan) -> BoundPlan:
+        """The plan with the values that the usual plan has."""
+        return BoundPlan(self.outline, self.fill, usual.values, usual.now_us)
+
+
+def _sends_once(plan: Plan) -> bool:
+    """True if each fragment of a plan can be sent once and unchanged."""
+    in_rounds = any(read.search or read.distinct_column or read.any_groups for read in plan.reads)
+    return not (in_rounds or plan.local)
+
+
+def _has_equality(read: Read) -> bool:
+    return any(term.operator in ("=", "in") for term in read.fragment.terms)
+
+
 def _may_be_lookup(plan: Plan) -> bool:
-    """True if the plan has one fragment with an equality, and sends it once and unchanged."""
-    if len(plan.reads) != 1 or plan.local or plan.preaggregation:
+    """True for a plan with one fragment, which has an equality or aggregates a range."""
+    if len(plan.reads) != 1 or plan.preaggregation or not _sends_once(plan):
         return False
-    read = plan.reads[0]
-    is_plain = not (read.search or read.distinct_column or read.any_groups)
-    return is_plain and any(one.operator in ("=", "in") for one in read.fragment.terms)
+    fragment = plan.reads[0].fragment
+    return _has_equality(plan.reads[0]) or bool(fragment.terms and fragment.HasField("aggregation"))
+
+
+def _join_by_lookup(plan: Plan) -> Plan | None:
+    """The form of a join in which its large table sends the fewest rows."""
+    if len(plan.reads) < 2 or not any(map(_has_equality, plan.reads)):
+        return None
+    other = plan.preaggregation
+    if other and len(other.inputs) == 1 and other.reads[0].fragment.HasField("aggregation"):
+        plan = plan.with_preaggregation()
+    plan = replace(plan, reductions=(), broadcasts=(), colocated=(), preaggregation=None)
+    return plan if _sends_once(plan) else None
+
+
+def _new_lookup(fill: _Fill = tuple) -> LookupTemplate:
+    return LookupTemplate(1 + secrets.randbits(63), fill)
 
 
 class PlanTemplate:
@@ -144,17 +187,24 @@ class PlanTemplate:
         self._sign = _ANY_SIGN if self._row_counts else _VALUE_SIGN
         self._positions: dict[str, int] = {}
         self._replacements: list[Callable[[Fillings], str | int]] = []
-        self._fill = None
+        self._has_marks = bool(roles or clock_times)
+        self._fill = self._compile_plan(plan)
         self.lookup: LookupTemplate | None = None
-        if roles or clock_times:
-            marks = _PARAMETER_OR_ROW_COUNT if self._row_counts else _PARAMETER
-            # The value of now() comes after the replacements of all marks.
-            others: dict[str, _Fill] = {"now_us": itemgetter(-1)} if clock_times else {}
-            self._fill = self._compile_dataclass(with_parameters(plan, marks), others)
+        self._join = None
         if _may_be_lookup(plan):
             parts = *values_of(plan.reads[0].fragment), plan.direct
-            fill = self._compile(parts) or (lambda _: parts)
-            self.lookup = LookupTemplate(1 + secrets.randbits(63), fill)
+            self.lookup = _new_lookup(self._compile(parts) or (lambda _: parts))
+        elif join := _join_by_lookup(plan):
+            lookups = {read.table: _new_lookup() for read in join.reads if _has_equality(read)}
+            self._join = JoinTemplate(join, self._compile_plan(join), lookups)
+
+    def _compile_plan(self, plan: Plan) -> _Fill | None:
+        if not self._has_marks:
+            return None
+        marks = _PARAMETER_OR_ROW_COUNT if self._row_counts else _PARAMETER
+        # The value of now() comes after the replacements of all marks.
+        others: dict[str, _Fill] = {"now_us": itemgetter(-1)} if self._clock_times else {}
+        return self._compile_dataclass(with_parameters(plan, marks), others)
 
     def bind(self, values: Fillings, now_us: int) -> BoundPlan:
         """The plan for these values of the placeholders, and for this value of now()."""
@@ -162,9 +212,9 @@ class PlanTemplate:
             values = dict(values)
             for at, time in self._clock_times.items():
                 values[at] = placeholders.describe_moment(time.compute(now_us))
-        texts = [*[replace(values) for replace in self._replacements], now_us]
+        texts = [*[replacement(values) for replacement in self._replacements], now_us]
         read_us = now_us if self._clock_times else self._plan.now_us
-        return BoundPlan(self._plan, self._fill, texts, read_us, self.lookup)
+        return BoundPlan(self._plan, self._fill, texts, read_us, self.lookup, self._join)
 
     def _position_of(self, mark: str) -> int:
         if mark not in self._positions:

@@ -4,6 +4,7 @@ All branches of a CASE are computed for all rows. So a step may fail on a row fo
 skip it, which only means that DuckDB runs the statement.
 """
 
+import math
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from operator import ge, le, not_
@@ -285,7 +286,8 @@ def _read_argument(name: str, arguments: Mapping[str, str]) -> Values:
 
 def check_range(low: float, high: float, values: Values) -> Values:
     """Raises ValueError for a value out of bounds, and for NaN."""
-    require(all(low <= value <= high for value in values if value is not None))
+    if present := [*filter(None, values)]:  # All ranges include 0.
+        require(low <= min(present) and max(present) <= high and not math.isnan(sum(present)))
     return values
 
 

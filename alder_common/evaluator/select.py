@@ -4,14 +4,21 @@ A statement is compiled once, for the schemas of its tables, to a list of steps 
 It may filter, join on equalities, group, use windows from the start of a partition, sort and limit.
 DuckDB runs any statement that does more, has too many rows, or meets a value on which the results
 might differ. So only DuckDB reports errors.
+
+A table of a join is often the same object as in the last run. The steps that depend on nothing
+else, such as the index of its keys, then keep their results.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from itertools import accumulate, chain, compress, groupby, islice
+from functools import reduce
+from itertools import accumulate, chain, compress, groupby, repeat
+from operator import or_
 from typing import Any, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder_common.evaluator import functions
@@ -48,8 +55,8 @@ from alder_common.syntax.nodes import (
 ROWS_MAX: Final = 1 << 12
 BYTES_MAX: Final = 1 << 20
 """The limit for the input tables, and for the result."""
-_COMPUTED_VALUES_MAX: Final = 16_000
-"""Computing so many values takes about as long as a statement in DuckDB."""
+_COMPUTED_VALUES_MAX: Final = 48_000
+"""Computing so many values takes about as long as starting again on a thread, in DuckDB."""
 _READ_VALUES_MAX: Final = 100_000
 _COLUMN_BYTES_MAX: Final = 32 << 20
 _SQL_TYPES: Final = {kind: name for name, kind in functions.TYPES.items()}
@@ -87,8 +94,17 @@ class CompiledSelect:
         registers = map(rows.read, rows.columns.values())
         self._outputs = [*zip(registers, self.schema.types, strict=True)]
         # These take little time for a row, so a join may look for partners in a larger table.
-        cheap = _read_column, check_range, number_rows, _zip_rows
-        self._steps = [(*step, step.function in cheap) for step in steps.registers]
+        cheap = _read_column, check_range, number_rows, _zip_rows, _index_rows
+        # For each register, a bit for each of the inputs on which it depends.
+        inputs = [1 << register for register in range(1 + len(schemas))]
+        for step in steps.registers:
+            inputs.append(reduce(or_, [inputs[source] for source in step.registers], 0))
+        self._steps = [
+            (*step, step.function in cheap, inputs[register])
+            for step, register in steps.registers.items()
+        ]
+        self._last: Sequence[Any] = ()
+        """The registers of the last run of a join."""
 
     def run(self, tables: Sequence[pa.Table], arguments: Mapping[str, str]) -> pa.Table | None:
         """``arguments``: each parameter as text. Returns None if DuckDB must run the statement."""
@@ -96,13 +112,20 @@ class CompiledSelect:
         if size_bytes > BYTES_MAX or max(map(len, tables)) > ROWS_MAX:
             return None
         # A join may repeat the largest value in every row.
+        if size_bytes * max(map(len, tables)) > _COLUMN_BYTES_MAX:
+            size_bytes = max(_value_bytes_max(column) for table in tables for column in table)
         rows_max = min(
             _COMPUTED_VALUES_MAX // len(self._steps), _COLUMN_BYTES_MAX // (size_bytes + 1)
         )
         registers: list[Any] = [arguments, *tables]
         values_left, bytes_left, arrays = _READ_VALUES_MAX, BYTES_MAX, []
+        pairs = enumerate(zip(registers, last := self._last, strict=False))
+        changed = sum([1 << at for at, (now, then) in pairs if now is not then])
         try:
-            for function, constants, sources, is_cheap in self._steps:
+            for function, constants, sources, is_cheap, depends_on in self._steps:
+                if last and not depends_on & changed:
+                    registers.append(last[len(registers)])
+                    continue
                 inputs = [registers[source] for source in sources]
                 registers.append(result := function(*constants, *inputs))
                 values_left -= sum(map(len, inputs))
@@ -114,7 +137,17 @@ class CompiledSelect:
                 require(bytes_left >= 0)
         except ValueError, ArithmeticError:
             return None
+        if len(tables) > 1:
+            self._last = registers
         return pa.Table.from_arrays(arrays, schema=self.schema)
+
+
+def _value_bytes_max(column: pa.ChunkedArray) -> int:
+    """An upper bound for the size of a value, beyond that of a number."""
+    if column.type == VARCHAR:
+        return pc.max(pc.binary_length(column)).as_py() or 0
+    is_number = pa.types.is_primitive(column.type) or column.type == HUGEINT
+    return 0 if is_number else int(column.get_total_buffer_size())
 
 
 def _scan(steps: Steps, table: int, schema: pa.Schema) -> Rows:
@@ -229,10 +262,12 @@ def _join(join: Join, *inputs: Rows) -> Rows:
         require(left.compile(sides[0]).kind == right.compile(sides[1]).kind)
         left_keys += _keys(left, sides[:1])
         right_keys += _keys(right, sides[1:])
-    keys = steps.add(_zip_rows, *left_keys), steps.add(_zip_rows, *right_keys)
-    pairs = steps.add(_match_rows, *keys, given=[join.kind == "LEFT"])
-    left = left.take(steps.add(_side_of_pairs, pairs, given=[0]))
-    right = right.take(steps.add(_side_of_pairs, pairs, given=[1]))
+    index = steps.add(_index_rows, *right_keys)
+    partners = steps.add(
+        _find_partners, index, steps.add(_zip_rows, *left_keys), given=[join.kind == "LEFT"]
+    )
+    left = left.take(steps.add(_repeat_for_partners, partners))
+    right = right.take(steps.add(_flatten, partners))
     return replace(left, columns={**left.columns, **right.columns})
 
 
@@ -329,29 +364,40 @@ def _limit_rows(positions: Values, offset: Values, count: Values) -> Values:
 
 
 def _zip_rows(*columns: Values) -> Values:
-    return [*zip(*columns, strict=True)]
+    """The key of each row: its value, or a tuple of several."""
+    return columns[0] if len(columns) == 1 else [*zip(*columns, strict=True)]
 
 
-def _match_rows(keeps_left: bool, left: Values, right: Values) -> Values:
-    """The pairs of positions with equal keys. Stops once they are too many."""
-    partners: dict[tuple[Any, ...], list[int]] = {key: [] for key in left if None not in key}
-    for row in compress(range(len(right)), map(partners.__contains__, right)):
-        partners[right[row]].append(row)
-    absent = [None] if keeps_left else []
-    pairs = ((row, other) for row, key in enumerate(left) for other in partners.get(key) or absent)
-    return [*islice(pairs, _COMPUTED_VALUES_MAX)]
+def _rows_by_key(*columns: Values) -> dict[Any, list[int]]:
+    rows: dict[Any, list[int]] = defaultdict(list)
+    for row, key in enumerate(_zip_rows(*columns)):
+        rows[key].append(row)
+    return rows
 
 
-def _side_of_pairs(side: int, pairs: Values) -> Values:
-    return [pair[side] for pair in pairs]
+def _index_rows(*columns: Values) -> Any:
+    """The rows of each key that has no NULL."""
+    index = _rows_by_key(*columns)
+    if len(columns) > 1:
+        return {key: rows for key, rows in index.items() if None not in key}
+    index.pop(None, None)
+    return index
+
+
+def _find_partners(keeps_left: bool, index: Mapping[Any, Values], keys: Values) -> Values:
+    """For each row, the rows of the other table with its key."""
+    partners = [*map(index.get, keys, repeat((None,) if keeps_left else ()), strict=False)]
+    require(sum(map(len, partners)) <= _COMPUTED_VALUES_MAX)
+    return partners
+
+
+def _repeat_for_partners(partners: Values) -> Values:
+    return [row for row, others in enumerate(partners) for _ in others]
 
 
 def _find_groups(positions: Values, *keys: Values) -> Values:
     """The rows of each group. Without keys there is one group, even if it is empty."""
-    groups: dict[tuple[Any, ...], list[int]] = {}
-    for row, key in enumerate(zip(*keys, strict=True)):
-        groups.setdefault(key, []).append(row)
-    return [*groups.values()] if keys else [positions]
+    return [*_rows_by_key(*keys).values()] if keys else [positions]
 
 
 def _first_rows(groups: Values) -> Values:

@@ -24,8 +24,10 @@ class NeedsFragment(Exception):
 
 
 def values_of(fragment: leaf_pb2.Fragment) -> tuple[tuple[tuple[str, ...], ...], int | None]:
-    """The ``values`` and the ``limit`` of a fragment."""
+    """The ``values`` of a fragment, and the ``limit`` on its rows or its top groups."""
     limit = fragment.selection.limit if fragment.selection.HasField("limit") else None
+    if fragment.aggregation.HasField("top"):
+        limit = fragment.aggregation.top.rows
     return (*[(*one.values_json,) for one in fragment.terms],), limit
 
 

@@ -58,6 +58,7 @@ class FragmentMode:
     ``defers_builds``: someone waits for the result, so the kernels leave costly inputs to a build
     in the background. ``explains``: the leaf only reports which rollup it would use.
     ``hands_over_few``: like ``hands_over``, for the candidates of the index search.
+    ``only_lookup``: if the fragment is no lookup, the caller has a better plan, and needs no rows.
     """
 
     memoise: bool = True
@@ -68,13 +69,16 @@ class FragmentMode:
     defers_builds: bool = False
     explains: bool = False
     hands_over_few: bool = False
+    only_lookup: bool = False
 
     @classmethod
     def of(
         cls, request: leaf_pb2.FragmentRequest | query_pb2.ExecuteRequest, hands_over: bool
     ) -> FragmentMode:
         """The mode for a user's query."""
-        is_for_few = isinstance(request, leaf_pb2.FragmentRequest) and request.hands_over_only_few
+        is_for_few = only_lookup = False
+        if isinstance(request, leaf_pb2.FragmentRequest):
+            is_for_few, only_lookup = request.hands_over_only_few, request.HasField("lookup")
         return cls(
             not request.no_memoised_partials,
             not request.no_code_kernels,
@@ -83,6 +87,7 @@ class FragmentMode:
             hands_over and not is_for_few,
             defers_builds=True,
             hands_over_few=hands_over,
+            only_lookup=only_lookup,
         )
 
 

@@ -162,6 +162,7 @@ class Cache(StrEnum):
     CONSTANT_RESULTS = "constant results"
     PAGES = "pages"
     DEAD_ROWS = "dead rows"
+    JOINED_TABLES = "joined tables"
     VISIBLE_ROWS = "visible rows"
     SUMMARIES = "summaries"
     FRAGMENTS = "fragments"

@@ -156,8 +156,8 @@ class Workload:
         )
         with duckdb.connect() as database:
             database.execute(
-                f"CREATE MACRO draw(what, number) AS (md5_number('{self.seed}' || what || number) "
-                "% 1000000007)::BIGINT"
+                "CREATE MACRO draw(what, number) AS "
+                f"(hash(xor(hash('{self.seed}' || what), hash(number))) % 1000000007)::BIGINT"
             )
             database.execute(self._events_sql(burst_begin + burst_events))
             for path, source in zip(files, sources, strict=True):

@@ -30,6 +30,7 @@ from alder_common.catalog.schema import Schema
 from alder_common.fragments.assumed_state import outdated
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
 from alder_common.fragments.lookup_call import LookupCall, values_of
+from alder_common.fragments.own_changes import reads_own_changes
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.logs.queries import QUERY_ID
 from alder_common.tasks.lanes import Workers
@@ -300,7 +301,7 @@ class FragmentCalls:
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of :func:`run_fragment`.
         """
-        if request.HasField("lookup"):
+        if request.HasField("lookup") and not request.HasField("fragment"):
             return await self._run_lookup(request, timeout_s, respond)
         # If the query id is already set, an aggregator in this process logs the query.
         with (
@@ -408,7 +409,7 @@ class FragmentCalls:
         cached = None
         if request.HasField("own_changes"):
             views, cut = await self._with_own_changes(request.own_changes, own, views, timeout_s)
-        else:
+        elif not request.HasField("lookup"):
             cached = CachedResult(self.tools.partials, request, views.values())
             known = cached.get()
             if known is None and unfinished:
@@ -452,13 +453,13 @@ class FragmentCalls:
                     joined,
                     request.record_range if request.HasField("record_range") else None,
                 )
-                if cached is None:
+                if reads_own_changes(request):
                     join_scans(result)
                 return respond(result, started_s, revision), result
 
         response, result = await self._runs.run(answer, request, views.values(), timeout_s)
         if call and result.lookup:
-            self._lookups.keep(call, views, result.lookup)
+            self._lookups.keep(call, views, result)
         elif cached is not None:
             cached.offer(result)
             self._tables.offer(request, list(views.values()), result)

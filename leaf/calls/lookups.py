@@ -37,12 +37,15 @@ class Lookups:
         self._left: LruCache[Hashable, None] = LruCache(_LOOKUPS_MAX)
         """The plans and values that are left to the operators, if a dashboard repeats them."""
 
-    def keep(self, call: LookupCall, views: Mapping[int, ShardView], lookup: Lookup) -> None:
+    def keep(
+        self, call: LookupCall, views: Mapping[int, ShardView], result: FragmentResult
+    ) -> None:
         """Remembers the lookup that has just run a plan's fragment over these snapshots."""
+        lookup: Lookup = result.lookup
         assumes = any(one.HasField("spellings") for one in lookup.columns.bindings)
         segments = (*map(_SEGMENTS, views.values()),) if assumes else None
         self._kept.put((call.plan_id, *views), _Kept(lookup, segments))
-        if lookup.is_for_new_values:
+        if lookup.is_for_new_values or result.is_large:
             self._left.put(_key_of(call), None)
 
     def run(
@@ -66,13 +69,16 @@ class Lookups:
                 if segments != (*map(_SEGMENTS, views.values()),):
                     return None
                 self._spellings.check(views.values(), lookup.columns.bindings)
-            return lookup.run(
+            result = lookup.run(
                 views, call.cut, call.values, call.limit, self._tools, cancellation, True
             )
         except (Unsupported, AlderError, MemoryError) as refusal:
             if isinstance(refusal, TooMany):
                 self._left.put(key, None)
             return None
+        if result.is_large:
+            self._left.put(key, None)
+        return result
 
 
 def _key_of(call: LookupCall) -> Hashable:

@@ -282,7 +282,7 @@ def probe(
         return _probe_sorted(run, cursor, sought[value + 1], rows, found, room)
     if sought[0] >= 0:
         begin = sought[value] if value else np.int64(0)
-        state = _hash_string(bytes_at(text, sought[0]), begin, sought[value + 1], sought[0])
+        state = hash_string(bytes_at(text, sought[0]), begin, sought[value + 1], sought[0])
     else:
         state = np.uint64(np.int64(sought[value + 1])) * HASH_MULTIPLIER
         state = (state ^ state >> HASH_SHIFT) * HASH_MULTIPLIER
@@ -292,7 +292,7 @@ def probe(
     return _probe_fingerprints(run, cursor, hashed, rows, found, room)
 
 
-def _hash_string(data: Pointer, begin: Number, end: Number, size: Number) -> Number:
+def hash_string(data: Pointer, begin: Number, end: Number, size: Number) -> Number:
     state = np.uint64(end - begin) * HASH_MULTIPLIER
     for at in range(begin, min(end, begin + 8 * HASHED_WORDS_MAX), 8):
         word = np.uint64(0)
@@ -315,13 +315,13 @@ def hash_prefixes(hashes: Pointer, offsets: Pointer, data: Pointer, rows: int, s
         begin, end = offsets[row], offsets[row + 1]
         if not 0 <= begin <= end <= size:
             return -1
-        hashes[row] = _hash_string(data, begin, end, size)
+        hashes[row] = hash_string(data, begin, end, size)
     return 0
 
 
 HELPERS: Final = (
     *(_search, _counts, find_term, _read_postings, _probe_hashes, _before, _probe_sorted),
-    *(_probe_fingerprints, probe, _hash_string),
+    *(_probe_fingerprints, probe, hash_string),
 )
 """The functions that loops call."""
 POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {

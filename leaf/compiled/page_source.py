@@ -105,6 +105,61 @@ def integer_at(
     return big_endian(data, at + 9, 8) + base * index + total, total
 
 
+def gather_planes(
+    data: Pointer,
+    at: Number,
+    count: Number,
+    width: Number,
+    base: Number,
+    rows: Pointer,
+    begin: Number,
+    end: Number,
+    values: Pointer,
+) -> None:
+    """Reads the numbers of ``rows[begin:end]`` from byte planes. That of row 0 would be ``at``."""
+    for place in range(begin, end):
+        values[place] = base
+    for plane in range(0, width, 2):
+        low, shift = at + plane * count, 8 * plane
+        high, factor = (low + count, 256) if plane + 1 < width else (low, 0)
+        for place in range(begin, end):
+            pair = np.int64(data[low + rows[place]]) | np.int64(data[high + rows[place]]) * factor
+            values[place] += pair << shift
+
+
+def gather_integers(
+    data: Pointer,
+    at: Number,
+    count: Number,
+    first: Number,
+    rows: Pointer,
+    begin: Number,
+    end: Number,
+    values: Pointer,
+    last: Number,
+    total: Number,
+) -> Number:
+    """Like :func:`integer_at` for ``rows[begin:end]``, in a page that begins with row ``first``."""
+    base, width, stored = big_endian(data, at + 1, 8), np.int64(data[at + 17]), at + 18
+    if data[at]:
+        start = big_endian(data, at + 9, 8)
+        for place in range(begin, end):
+            index = rows[place] - first
+            if width > 2 and index == last + 1:  # The general sum has a high cost for each plane.
+                for plane in range(width):
+                    total += np.int64(data[stored + plane * (count - 1) + last]) << 8 * plane
+            elif width:
+                total += range_sum(data, stored, count - 1, width, last, index)
+            values[place], last = start + base * index + total, index
+    elif width == 2:
+        for place in range(begin, end):
+            low = stored + 2 * (rows[place] - first)
+            values[place] = base + (np.int64(data[low]) | np.int64(data[low + 1]) << 8)
+    else:
+        gather_planes(data, stored - first, count, width, base, rows, begin, end, values)
+    return total
+
+
 def decimal_scale(digits: Number) -> float:
     """The divisor of decimals with so many digits; 0 for more than a page can have."""
     scale = 1.0 if digits < 10 else 0.0
@@ -274,7 +329,7 @@ def decode_numbers(
 
 HELPERS: Final = (
     *(big_endian, bit_count, ones, _word_sum, range_sum, page_header),
-    *(are_integers, integer_at, string_at),
+    *(are_integers, integer_at, gather_planes, gather_integers, string_at),
     *(decimal_scale, _all_integers, _from_planes),
 )
 """The functions that loops call."""

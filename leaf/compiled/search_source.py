@@ -1,6 +1,9 @@
-"""Finds the rows of segments and of the live tail that pass some checks, or the first of them.
+"""Finds the rows of segments and of the live tail that pass some checks.
 
-In each part, the most selective index gives the candidates. Other indexes, hidden rows, zone maps
+It returns all of them or the first ones, counts them, or aggregates them
+(:mod:`leaf.compiled.group_source`).
+
+In each part, the most selective index gives the candidates. Other indexes, zone maps, hidden rows
 and at last the values themselves narrow them. See :mod:`leaf.compiled.value_source` for runs,
 cursors and misses. A part counts only once it has been searched without a miss, so the next call
 resumes there. Meanwhile some later parts are tried too, only to list the blocks that they lack.
@@ -12,6 +15,8 @@ from typing import Any, Final
 import numpy as np
 
 from alder_common.compiled.interpreter import bytes_at, words_at
+from leaf.compiled.group_source import add_to_groups
+from leaf.compiled.hidden_source import drop_hidden
 from leaf.compiled.index_source import (
     FINGERPRINTS,
     NO_INDEX,
@@ -23,6 +28,7 @@ from leaf.compiled.index_source import (
 )
 from leaf.compiled.page_source import ABSENT, PAGE_BITS, ROW_BITS, Number, Pointer
 from leaf.compiled.value_source import (
+    BATCH_ROWS,
     CURSOR,
     CURSOR_WORDS,
     FORM,
@@ -42,31 +48,34 @@ from leaf.compiled.value_source import (
     block_of,
     entry,
     fail,
+    first_from,
     is_ascending,
     list_of,
-    little_endian,
     note_miss,
     number_of,
     open_column,
     part_word,
+    read_numbers,
     sort_key,
     text_of,
 )
 
-FIRST_CHECK: Final = RUN_WORDS + 24
+FIRST_CHECK: Final = RUN_WORDS + 26
 _WORDS: Final = range(RUN_WORDS, FIRST_CHECK)
 CHECKS, ORDER, DESCENDING, IS_ONLY_ORDER, LIMIT, COUNTS_ONLY, ROOM, BUFFERS = _WORDS[:8]
 NEXT, END, WAVE, TRIED, HIDDEN_ROWS, ROWS_LEFT, WORK, FOUND, _SORTED, WORST = _WORDS[8:18]
-HAS_TIES, COUNTED, CANDIDATES, SCANNED, PARTS_WITH_ROWS, ESTIMATE = _WORDS[18:]
+HAS_TIES, COUNTED, CANDIDATES, SCANNED, PARTS_WITH_ROWS, ESTIMATE, GROUPING, ESTIMATES = _WORDS[18:]
 """What to search for, where the search is, and what it has found.
 
 ``ORDER`` names a column, or is 0. ``BUFFERS`` is the address of BUFFERS_COUNT arrays of ``ROOM``
 words. The parts from ``NEXT`` to ``END`` are left, of which up to ``WAVE`` are tried after a miss.
-``HIDDEN_ROWS`` is a dict with a serialized Roaring bitmap for each part that hides rows. Sort keys
-ascend, also for ``DESCENDING``, and none after ``WORST`` can be among the first.
+``HIDDEN_ROWS`` is a dict with serialized Roaring bitmaps for each part that hides rows. Sort keys
+ascend, also for ``DESCENDING``, and none after ``WORST`` can be among the first. ``GROUPING`` is
+where the run has its grouping, or 0. While it ``ESTIMATES``, candidates are only ``COUNTED``.
 """
-BUFFERS_COUNT: Final = 4
-POSITIONS, _KEYS, _ROWS, _OTHER = range(BUFFERS_COUNT)
+HIDDEN_LAYERS: Final = 2
+BUFFERS_COUNT: Final = 5
+POSITIONS, _KEYS, _ROWS, _OTHER, _VALUES = range(BUFFERS_COUNT)
 CHECK_WORDS: Final = CURSOR_WORDS + 11
 _OWN: Final = range(CURSOR_WORDS, CHECK_WORDS)
 CHECKED, SIGNS, IS_EQUALITY, IS_PREFIX, IN_LIST, SOUGHT, SOUGHT_TEXT, SOUGHT_COUNT = _OWN[:8]
@@ -90,8 +99,9 @@ _CHECKED_ROWS_MAX: Final = 1 << 11
 """More rows are not read to check a range that has an index."""
 _ZONES: Final = 13 << PAGE_BITS
 _ZONE_WORDS: Final = 5
-_RUNS_COOKIE: Final = 12347
-_ARRAY_ROWS_MAX: Final = 4096
+_BY_ZONES: Final = -1
+_LISTED_ROWS_FEW: Final = 1 << 12
+"""For more candidates, an aggregation checks if zone maps leave fewer rows than the index."""
 
 
 def buffer_of(run: Pointer, number: Number) -> Pointer:
@@ -265,72 +275,90 @@ def _intersect(run: Pointer, check: Number, rows: Pointer, count: Number) -> Num
     return kept
 
 
-def _u16(address: Number, index: Number) -> Number:
-    return little_endian(address, index, np.int64(2))
-
-
-def _has_row(container: Number, cardinality: Number, has_runs: Any, low: Number) -> Any:
-    """True if a container of a Roaring bitmap has the low bits of a row."""
-    if not has_runs and cardinality > _ARRAY_ROWS_MAX:
-        return _u16(container, low >> 4) >> (low & 15) & 1 != 0
-    first, stride = (container + 2, 2) if has_runs else (container, 1)
-    begin, end = np.int64(0), _u16(container, np.int64(0)) if has_runs else cardinality
-    while begin < end:
-        middle = begin + end >> 1
-        if _u16(first, middle * stride) <= low:
-            begin = middle + 1
-        else:
-            end = middle
-    extent = _u16(first, 2 * begin - 1) if begin and has_runs else 0
-    return begin > 0 and low <= _u16(first, (begin - 1) * stride) + extent
-
-
 def _visible(run: Pointer, part: Number, rows: Pointer, count: Number) -> Number:
-    """Drops the hidden rows. Their bitmap is in Roaring's portable format, and never stored."""
+    """Drops the rows that any of a part's bitmaps hides."""
     is_chunk, number = part_word(run, part, PART_COLUMNS) != 0, part_word(run, part, PART_NUMBER)
-    address, size = entry(run, run[HIDDEN_ROWS], np.int64(-1), number << 1 | is_chunk)
-    if size < 0:
-        note_miss(run, part, np.int64(0), np.int64(HIDDEN))
-        return np.int64(0)
-    with_runs = _u16(address, np.int64(0)) == _RUNS_COOKIE
-    containers = _u16(address, np.int64(1)) + 1
-    if not with_runs:
-        containers = little_endian(address, np.int64(1), np.int64(4))
-    heads = address + (4 + (containers + 7 >> 3) if with_runs else 8)
-    container = heads + 4 * containers * (2 if containers >= 4 or not with_runs else 1)
-    kept, at = np.int64(0), np.int64(0)
-    for own in range(containers):
-        high, cardinality = _u16(heads, 2 * own), _u16(heads, 2 * own + 1) + 1
-        has_runs = with_runs and bytes_at(address, size)[4 + (own >> 3)] >> (own & 7) & 1 != 0
-        while at < count and rows[at] >> 16 <= high:
-            row = rows[kept] = rows[at]
-            kept += row >> 16 < high or not _has_row(container, cardinality, has_runs, row & 0xFFFF)
-            at += 1
-        if has_runs:
-            container += 2 + 4 * _u16(container, np.int64(0))
-        else:
-            container += 2 * min(cardinality, _ARRAY_ROWS_MAX)
-    for rest in range(at, count):
-        rows[kept + rest - at] = rows[rest]
-    return kept + count - at
+    spare = run[BUFFERS] + 8 * _VALUES * run[ROOM]
+    for layer in range(HIDDEN_LAYERS):
+        high = np.int64(-1 - layer)
+        address, size = entry(run, run[HIDDEN_ROWS], high, number << 1 | is_chunk)
+        if size < 0:
+            note_miss(run, part, np.int64(0), np.int64(HIDDEN))
+            return np.int64(0)
+        count = drop_hidden(address, size, rows, count, spare)
+    return count
 
 
-def _checked(run: Pointer, check: Number, rows: Pointer, count: Number, reads: Any) -> Number:
-    """Narrows the rows by a check's zone map and, if it ``reads``, by their values."""
-    kept, unsure, end, verdict = np.int64(0), np.int64(0), np.int64(0), np.int64(1)
-    before = run[MISSED]
-    for at in range(count):
-        row = rows[kept] = rows[at]
-        if row >= end and not run[check + IS_EQUALITY]:
-            verdict, end = _verdict(run, check, row), _zone_end(run, check, row)
-        unsure += verdict == 1
-        is_met = _accepts(run, check, row) if reads and verdict == 1 else verdict > 0
+def _compared(
+    run: Pointer, check: Number, rows_address: Number, at: Number, end: Number, kept: Number
+) -> Number:
+    """Moves those of ``rows[at:end]`` that pass a check to ``kept``. Returns their end."""
+    rows, sought, before = words_at(rows_address), words_at(run[check + SOUGHT]), run[MISSED]
+    if sought[0] >= 0 or run[check + IN_LIST]:
+        for place in range(at, end):
+            rows[kept] = rows[place]
+            kept += _accepts(run, check, rows[place]) or run[MISSED] > before
+        return kept
+    form, wanted = run[check + FORM], run[check + SIGNS]
+    address = run[BUFFERS] + 8 * _VALUES * run[ROOM]
+    values, valid = words_at(address), words_at(address + 8 * BATCH_ROWS)
+    signs = words_at(address + 16 * BATCH_ROWS)
+    for first in range(at, end, BATCH_ROWS):
+        size = min(BATCH_ROWS, end - first)
+        read_numbers(run, check, words_at(rows_address + 8 * first), size, values, valid)
+        for place in range(size):
+            values[place], signs[place] = sort_key(form, values[place]), 0
+        for number in range(run[check + SOUGHT_COUNT]):
+            other = sought[number + 1]
+            for place in range(size):
+                signs[place] |= _sign(values[place], other)
         # After a miss the rows stay, so that later checks list their blocks in the same round.
-        kept += is_met or run[MISSED] > before
+        has_missed = run[MISSED] > before
+        for place in range(size):
+            rows[kept] = rows[first + place]
+            kept += ((signs[place] if valid[place] else NULL) & wanted != 0) | has_missed
+    return kept
+
+
+def _checked(run: Pointer, check: Number, count: Number, reads: Any) -> Number:
+    """Narrows the candidates by a check's zone map and, if it ``reads``, by their values."""
+    address = run[BUFFERS] + 8 * _ROWS * run[ROOM]
+    rows, kept, unsure, at = words_at(address), np.int64(0), np.int64(0), np.int64(0)
+    before = run[MISSED]
+    while at < count:
+        verdict, end = np.int64(1), count
+        if not run[check + IS_EQUALITY]:
+            verdict = _verdict(run, check, rows[at])
+            end = first_from(rows, at + 1, count, _zone_end(run, check, rows[at]))
+        unsure += end - at if verdict == 1 else 0
+        if reads and verdict == 1:
+            kept = _compared(run, check, address, at, end, kept)
+        elif verdict or run[MISSED] > before:
+            for place in range(at, end if kept < at else at):
+                rows[kept + place - at] = rows[place]
+            kept += end - at
+        at = end
     run[check + PATHS] |= kept < count and not reads
     run[check + _IS_DONE] = not unsure
-    is_range = run[check + INDEX] and not run[check + IS_EQUALITY]
+    is_range = run[check + INDEX] and not run[check + IS_EQUALITY] and not run[GROUPING]
     return np.int64(TOO_MANY) if reads == 0 and is_range and unsure > _CHECKED_ROWS_MAX else kept
+
+
+def _zone_rows(run: Pointer, part: Number, rows: Pointer, room: Number) -> Number:
+    """The number of rows that no check's zone map excludes. They are listed if there is room."""
+    row, size, found = np.int64(0), part_word(run, part, PART_ROWS), np.int64(0)
+    while row < size:
+        end, is_possible = size, True
+        for check in range(FIRST_CHECK, FIRST_CHECK + run[CHECKS] * CHECK_WORDS, CHECK_WORDS):
+            end = min(end, _zone_end(run, check, row))
+            if not run[check + IS_EQUALITY] and not _verdict(run, check, row):
+                is_possible, run[check + PATHS] = False, run[check + PATHS] | 1
+        if is_possible:
+            for own in range(row, end if found + end - row <= room else row):
+                rows[found + own - row] = own
+            found += end - row
+        row = end
+    return found
 
 
 def _key_bounds(run: Pointer, row: Number) -> tuple[Number, Number]:
@@ -405,8 +433,11 @@ def _keep_first(run: Pointer) -> None:
 
 
 def _choose(run: Pointer, part: Number) -> Number:
-    """The equality whose index has the fewest rows, or one without an index; 0 for no rows."""
-    chosen, least, before = np.int64(0), np.int64(KEY_MAX), run[MISSED]
+    """The equality whose index has the fewest rows, or one without an index.
+
+    Returns 0 if no row can match, and _BY_ZONES if there is no equality.
+    """
+    chosen, least, before = np.int64(_BY_ZONES), np.int64(KEY_MAX), run[MISSED]
     last = FIRST_CHECK + run[CHECKS] * CHECK_WORDS
     for check in range(FIRST_CHECK, last, CHECK_WORDS):
         open_column(run, check, part, run[check + CHECKED])
@@ -418,51 +449,75 @@ def _choose(run: Pointer, part: Number) -> Number:
         if run[check + IS_EQUALITY] and run[check + INDEX]:
             run[check + PATHS] |= 1 << run[check + INDEX]
             run[check + _ENTRIES] = _listed(run, check, run, np.int64(0))
-        if run[check + IS_EQUALITY] and (not chosen or run[check + _ENTRIES] < least):
+        if run[check + IS_EQUALITY] and (chosen < 0 or run[check + _ENTRIES] < least):
             chosen, least = np.int64(check), run[check + _ENTRIES]
     return chosen if least and run[MISSED] == before else np.int64(0)
 
 
-def _search_part(run: Pointer, part: Number) -> Number:
-    """Returns the number of candidates, or TOO_MANY. Keeps its rows unless the run has a miss."""
+def _narrow(run: Pointer, part: Number, chosen: Number, count: Number) -> tuple[Number, Number]:
+    """Checks the candidates. Returns how many the indexes leave, and how many match or TOO_MANY."""
     before, rows = run[MISSED], buffer_of(run, np.int64(_ROWS))
-    chosen, last = _choose(run, part), FIRST_CHECK + run[CHECKS] * CHECK_WORDS
-    if not chosen:
-        return np.int64(0)
-    is_segment, hides = not part_word(run, part, PART_COLUMNS), part_word(run, part, PART_HIDES)
-    count, kind = run[chosen + _ENTRIES], run[chosen + INDEX]
-    run[chosen + _IS_DONE] = _EXACT >> kind & 1
-    if kind and run[COUNTS_ONLY] and run[CHECKS] == 1 and run[chosen + _IS_DONE] and not hides:
-        if not before:
-            run[COUNTED] += count
-            run[CANDIDATES] += count
-            run[PARTS_WITH_ROWS] += 1
-        return count
-    if not kind:
-        count = _scan(run, chosen, part_word(run, part, PART_ROWS), rows)
-    least = count
-    if is_segment and not before:
-        run[ESTIMATE] = max(run[ESTIMATE], run[CANDIDATES] + least)
-    if not 0 <= least <= (min(run[ROWS_LEFT], run[ROOM]) if is_segment else run[ROOM]):
-        return np.int64(TOO_MANY)
-    if kind:
-        count = _listed(run, chosen, rows, run[ROOM])
-    if kind == FINGERPRINTS:  # Most of their rows have other values, and are no candidates.
-        count = _checked(run, chosen, rows, count, np.int64(1))
+    last = FIRST_CHECK + run[CHECKS] * CHECK_WORDS
+    if chosen > 0 and run[chosen + INDEX] == FINGERPRINTS:
+        count = _checked(run, chosen, count, np.int64(1))  # Most of them have other values.
         run[chosen + _IS_DONE] = 1
     for check in range(FIRST_CHECK, last, CHECK_WORDS):
         is_indexed = run[check + IS_EQUALITY] and run[check + INDEX] and check != chosen
         if is_indexed and count and run[MISSED] == before:
             count = _intersect(run, check, rows, count)
-    candidates, run[WORK] = count, run[WORK] + least
-    if hides and count and run[MISSED] == before:
-        count = _visible(run, part, rows, count)
+    candidates = count
     for reads in range(2):
+        if reads and count > 0 and part_word(run, part, PART_HIDES) and run[MISSED] == before:
+            count = _visible(run, part, rows, count)
         for check in range(FIRST_CHECK, last if run[MISSED] == before else 0, CHECK_WORDS):
             if count > 0 and not run[check + _IS_DONE]:
-                count = _checked(run, check, rows, count, reads)
+                count = _checked(run, check, count, reads)
+    return candidates, count
+
+
+def _search_part(run: Pointer, part: Number) -> Number:
+    """Returns the number of candidates, or TOO_MANY. Keeps its rows unless the run has a miss."""
+    before, rows = run[MISSED], buffer_of(run, np.int64(_ROWS))
+    chosen = _choose(run, part)
+    if not chosen:
+        return np.int64(0)
+    is_segment, hides = not part_word(run, part, PART_COLUMNS), part_word(run, part, PART_HIDES)
+    count = run[chosen + _ENTRIES] if chosen > 0 else np.int64(KEY_MAX)
+    if chosen < 0 or (run[GROUPING] and count > _LISTED_ROWS_FEW):
+        in_zones = _zone_rows(run, part, rows, np.int64(0))
+        if in_zones < count:
+            chosen, count = np.int64(_BY_ZONES), in_zones
+    if run[ESTIMATES] or run[MISSED] > before:
+        run[COUNTED] += 0 if run[MISSED] else count
+        return np.int64(0)
+    if chosen > 0:
+        kind = run[chosen + INDEX]
+        run[chosen + _IS_DONE] = _EXACT >> kind & 1
+        if kind and run[COUNTS_ONLY] and run[CHECKS] == 1 and run[chosen + _IS_DONE] and not hides:
+            if not before:
+                run[COUNTED] += count
+                run[CANDIDATES] += count
+                run[PARTS_WITH_ROWS] += 1
+            return count
+        if not kind:
+            count = _scan(run, chosen, part_word(run, part, PART_ROWS), rows)
+    least = count
+    if is_segment and not before:
+        run[ESTIMATE] = max(run[ESTIMATE], run[CANDIDATES] + least)
+    if not 0 <= least <= (min(run[ROWS_LEFT], run[ROOM]) if is_segment else run[ROOM]):
+        return np.int64(TOO_MANY)
+    if chosen < 0:
+        _zone_rows(run, part, rows, run[ROOM])
+    elif run[chosen + INDEX]:
+        count = _listed(run, chosen, rows, run[ROOM])
+    run[WORK] += least
+    candidates, count = _narrow(run, part, chosen, count if run[MISSED] == before else np.int64(0))
     if count > 0 and run[MISSED] == before and not run[COUNTS_ONLY]:
-        count = _collect(run, part, rows, count)
+        address = run[BUFFERS] + 8 * _ROWS * run[ROOM]
+        if not run[GROUPING]:
+            count = _collect(run, part, rows, count)
+        else:
+            count = 0 if add_to_groups(run, run[GROUPING], part, address, count) else TOO_MANY
     if count < 0 and run[MISSED] == before:
         return count
     if not run[MISSED]:
@@ -503,7 +558,8 @@ def search(run: Pointer) -> int:
 
 HELPERS: Final = (
     *(buffer_of, _sort, _listed, _sign, _accepts_value, _accepts, _zone, _verdict, _zone_end),
-    *(_scan, _intersect, _u16, _has_row, _visible, _checked, _key_bounds, _worst_needed),
+    *(_scan, _intersect, _visible, _compared, _checked, _zone_rows),
+    *(_key_bounds, _worst_needed, _narrow),
     *(_collect, _keep_first, _choose, _search_part),
 )
 """The functions that loops call."""

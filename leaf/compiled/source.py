@@ -13,6 +13,8 @@ import numpy as np
 from leaf.compiled import (
     fetch_source,
     frame_source,
+    group_source,
+    hidden_source,
     index_source,
     page_source,
     search_source,
@@ -303,7 +305,8 @@ _MODULES: Final = (
     search_source,
     string_source,
 )
-HELPERS: Final = [helper for module in (*_MODULES, value_source) for helper in module.HELPERS]
+_ONLY_HELPERS: Final = group_source, hidden_source, value_source
+HELPERS: Final = [helper for module in (*_MODULES, *_ONLY_HELPERS) for helper in module.HELPERS]
 """The functions that loops call."""
 WITH_LOCK: Final = search_source.search, fetch_source.fetch
 """The loops that keep the interpreter's lock, because they read Python's objects."""

@@ -26,6 +26,8 @@ from leaf.compiled.page_source import (
     are_integers,
     big_endian,
     decimal_scale,
+    gather_integers,
+    gather_planes,
     integer_at,
     ones,
     page_header,
@@ -70,6 +72,8 @@ RUN_WORDS: Final = SLOT_CURSOR + CURSOR_WORDS
 KEY_MAX: Final = (1 << 63) - 1
 _INFINITY: Final = 0x7FF << 52
 _LIST_HEAD_BYTES: Final = 4
+BATCH_ROWS: Final = 1 << 10
+"""The values of so many rows stay in the processor's cache."""
 
 
 def note_miss(run: Pointer, part: Number, name: Number, address: Number) -> None:
@@ -227,6 +231,75 @@ def number_of(run: Pointer, cursor: Number, place: Number, in_list: Any) -> tupl
     return True, np.float64(value / scale).view(np.int64) if form == FLOATS else value
 
 
+def first_from(rows: Pointer, begin: Number, end: Number, row: Number) -> Number:
+    """The place of the first of some ascending rows that is at least ``row``."""
+    while begin < end:
+        middle = begin + end >> 1
+        if rows[middle] < row:
+            begin = middle + 1
+        else:
+            end = middle
+    return begin
+
+
+def read_numbers(
+    run: Pointer, cursor: Number, rows: Pointer, count: Number, values: Pointer, valid: Pointer
+) -> None:
+    """Like :func:`number_of` for ascending rows, and much faster in pages without NULL."""
+    at, step = np.int64(0), run[cursor + PAGE_ROWS]
+    while at < count:
+        first = rows[at] // step * step if step else np.int64(0)
+        end = first_from(rows, at + 1, count, first + step) if step else count
+        is_valid, values[at] = number_of(run, cursor, rows[at], np.bool_(False))
+        valid[at] = np.int64(is_valid)
+        if is_valid and end > at + 1 and _gather(run, cursor, first, rows, at + 1, end, values):
+            for place in range(at + 1, end):
+                valid[place] = 1
+        else:
+            for place in range(at + 1, end):
+                is_valid, values[place] = number_of(run, cursor, rows[place], np.bool_(False))
+                valid[place] = np.int64(is_valid)
+        at = end
+
+
+def _gather(
+    run: Pointer,
+    cursor: Number,
+    first: Number,
+    rows: Pointer,
+    begin: Number,
+    end: Number,
+    values: Pointer,
+) -> Any:
+    """Reads some rows of the page that :func:`number_of` has just checked, unless it has NULL."""
+    form, page = run[cursor + FORM], cursor + OUTER
+    if not run[cursor + PAGE_ROWS]:
+        if run[cursor + VALID] or form == BOOLEANS or run[cursor + WIDTH] != 8:
+            return False
+        words = words_at(run[cursor + VALUES] + 8 * run[cursor + FIRST])
+        for place in range(begin, end):
+            values[place] = words[rows[place]]
+        return True
+    size, count, at = run[page + _SIZE], run[page + _COUNT], run[page + _AT]
+    outside = np.int64(0)
+    for place in range(begin, end):
+        outside |= rows[place] - first | first + count - 1 - rows[place]
+    if form == BOOLEANS or count != run[page + _ROWS] or outside < 0:
+        return False
+    data = bytes_at(run[page + _DATA], size)
+    if form == FLOATS and size == at + 8 * count:
+        gather_planes(data, at - first, count, np.int64(8), np.int64(0), rows, begin, end, values)
+        return True
+    last, total, start = run[page + _LAST], run[page + _TOTAL], at + np.int64(form == FLOATS)
+    total = gather_integers(data, start, count, first, rows, begin, end, values, last, total)
+    run[page + _LAST], run[page + _TOTAL] = rows[end - 1] - first, total
+    if form == FLOATS:
+        scale = decimal_scale(data[at])
+        for place in range(begin, end):
+            values[place] = np.float64(values[place] / scale).view(np.int64)
+    return True
+
+
 def is_ascending(run: Pointer, cursor: Number, first: Number, end: Number) -> Any:
     """True if the rows of one stored page of integers are known to ascend, and have no NULL."""
     is_valid, low = number_of(run, cursor, first, np.bool_(False))
@@ -359,6 +432,6 @@ def _span(
 HELPERS: Final = (
     *(note_miss, fail, part_word, entry, described, open_column, block_of, _open_page, _turn),
     *(_index_of, _bit, little_endian, _int32, _place_of, number_of, is_ascending, sort_key),
-    *(_terms_page, text_of, list_of, elements_of, _span),
+    *(first_from, read_numbers, _gather, _terms_page, text_of, list_of, elements_of, _span),
 )
 """The functions that loops call."""

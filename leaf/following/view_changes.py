@@ -7,7 +7,7 @@ Unchanged segments and live tail chunks remain the same objects in the copy, so 
 were cached for them stay valid.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from itertools import pairwise
 from math import inf
@@ -19,7 +19,7 @@ import pyarrow as pa
 from pyroaring import FrozenBitMap
 
 from alder_common.records.sparse_columns import concat_rows
-from leaf.rows.tombstones import TombstoneBlock, Tombstones
+from leaf.rows.tombstones import TombstoneBlock, Tombstones, changed_bitmaps
 from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.segment.tombstone_runs import StoredRun
@@ -78,7 +78,8 @@ class ViewChange:
     chunk: the number of the chunk's first block, and the chunk's new rows, their file or None.
 
     ``tombstones`` has one entry per block of recent tombstones: the block itself if it is new, and
-    otherwise its index in the earlier snapshot. ``dead`` has the bitmaps that have changed.
+    otherwise its index in the earlier snapshot. ``dead`` and ``located`` have the bitmaps of the
+    archived and of the recent tombstones that have changed, with None for those that are gone.
     """
 
     small: Mapping[str, Any]
@@ -87,6 +88,7 @@ class ViewChange:
     tombstones: tuple[TombstoneBlock | int, ...]
     runs: ListChange | None
     dead: Mapping[int, FrozenBitMap | None]
+    located: Mapping[Hashable, FrozenBitMap | None]
 
     def stored_changes(self, before: ShardView | None) -> tuple[set[StoredName], list[Stored]]:
         """The segments and runs that are new, and those of the earlier snapshot that are gone."""
@@ -127,6 +129,7 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
         tuple(old.recent.index(one) if one in old.recent else one for one in new.recent),
         runs,
         {} if new.archive is old.archive else new.archive.changes_from(old.archive),
+        {} if new is old else changed_bitmaps(old.ready, new.ready),
     )
 
 
@@ -146,6 +149,7 @@ def changed(
     if change.runs is not None:
         archive = replace(archive, runs=_applied(change.runs, archive.runs, added))
     earlier = _joined_into(list(change.tail), before)
+    located = {**before.tombstones.located, **change.located}
     return replace(
         before,
         segments=segments,
@@ -153,6 +157,7 @@ def changed(
         tombstones=Tombstones(
             tuple(recent[one] if isinstance(one, int) else one for one in change.tombstones),
             archive,
+            {name: rows for name, rows in located.items() if rows is not None},
         ),
         **change.small,
     )

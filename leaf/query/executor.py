@@ -11,6 +11,8 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import Final
 
+import pyarrow as pa
+
 from alder.catalog.positions import PositionVector
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
@@ -97,9 +99,14 @@ def run_fragment(
     if lookup := lookup_of(prepared, mode, may_group) if is_whole else None:
         texts, limit = values_of(fragment)
         try:
-            return lookup.run(dict(ordered), cut, texts, limit, tools, cancellation)
+            result = lookup.run(dict(ordered), cut, texts, limit, tools, cancellation)
         except Unsupported as refusal:
             prepared.is_large_lookup = isinstance(refusal, TooMany)
+        else:
+            prepared.is_large_lookup = result.is_large and mode.memoise and not mode.only_lookup
+            return result
+    if mode.only_lookup:
+        return FragmentResult(pa.table({}))
     if except_at is not None or record_range is not None:
         mode, stored = replace(mode, memoise=False), {}
     if prepared.columns.projection.needs.causes:

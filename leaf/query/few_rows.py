@@ -137,9 +137,7 @@ class FewRows:
             for shard in self.shards:
                 at, hits, run[loop.ESTIMATE] = shard.visible, run[HITS], 0
                 try:
-                    search.add(
-                        parts_to_search(at, shard.needed, order), rows_max, at.of, at.derived
-                    )
+                    search.add(parts_to_search(at, shard.needed, order), rows_max, at)
                 except TooMany:
                     return None
                 except Unsearchable as error:
@@ -216,10 +214,6 @@ class FewRows:
             columns = found_columns(self.prepared.columns, names, for_engine=True)
             rows = rows.taken(true_mask(self.reader.run(columns.table(rows), columns.sql, value)))
         return rows if limit is None else rows.taken(slice(limit))
-
-    def matches_in_tails(self) -> FoundRows:
-        """The rows of the live tails that meet all conditions."""
-        return self._filter(((one, one.tail_tasks) for one in self.shards), None)
 
     def by_engine(self, tools: FragmentTools, hands_over: bool) -> FragmentResult:
         """Runs the fragment's SQL over the candidates of the search, or hands these over."""

@@ -46,7 +46,6 @@ from leaf.segment.members import Members
 from leaf.segment.reader import Segment
 from leaf.segment.row_lookup import rows_with_ids
 from leaf.segment.segment_list import Segments
-from leaf.snapshot.selection import SelectedRows
 
 ABSENT: Final = "absence"
 """The access path where no row of the segment has the field, or such a value."""
@@ -296,7 +295,7 @@ def _of_several(
     parts = segments_to_search(Segments([segment]), [0], frozenset(), None)
     try:
         with Search(plan, [values], None, Cancellation()) as search:
-            search.add(parts, ROWS_MAX, lambda part: SelectedRows(part, None), {})
+            search.add(parts, ROWS_MAX, None)
             rows = search.positions().astype(np.uint32)
     except Unsupported:
         return None

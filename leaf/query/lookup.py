@@ -1,8 +1,10 @@
 """A lookup: a fragment that an index search and a fetch answer, prepared once for all its values.
 
-It selects or aggregates rows by conditions on stored values, of which one is an equality. A run
-binds the values, and searches the segments and live tails of all shards (:mod:`leaf.query.search`).
-If the rows turn out to be many, the operators run the fragment (:mod:`leaf.query.operators`).
+It selects or aggregates rows by conditions on stored values. A selection needs an equality among
+them. A run binds the values, and searches the segments and live tails of all shards
+(:mod:`leaf.query.search`). If the rows turn out to be many, the operators run the fragment
+(:mod:`leaf.query.operators`). They also run a large aggregate whose values are repeated, because
+they can reuse its partials.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,14 +14,15 @@ from itertools import compress
 from typing import Final, cast
 
 import orjson
+import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import integer_array
 from alder_common.fragments.physical_plan import FEW_ROWS_MAX, FragmentMode, Operator, counts_rows
 from leaf.compiled import search_source as loop
 from leaf.compiled.value_source import HITS
 from leaf.engine.duckdb_pool import Cancellation
-from leaf.query.few_groups import FewGroups
 from leaf.query.few_rows import HANDED_ROWS_MAX, UNSEARCHED_ROWS_MAX
 from leaf.query.found_columns import FoundColumns, SortKeys
 from leaf.query.index_filter import BIRTHS, IndexScope
@@ -27,6 +30,7 @@ from leaf.query.model import FragmentResult, FragmentTools
 from leaf.query.prepared import PreparedFragment
 from leaf.query.pruning import pruned
 from leaf.query.search import (
+    GROUPED_ROWS_MAX,
     ROWS_MAX,
     VALUES_MAX,
     Search,
@@ -35,6 +39,7 @@ from leaf.query.search import (
     comparison_of,
     is_equality,
 )
+from leaf.query.search_groups import SearchGroups
 from leaf.query.search_inputs import parts_to_search
 from leaf.query.shard_read import BRIEF_TAIL_ROWS, positions_of, visibility_of
 from leaf.rows.row_ids import Streams, is_id, parse_ids
@@ -46,13 +51,13 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.snapshot.view import ShardView
 
 _Searched = ValueCheck | IdCheck
-_GROUPED_ROWS_MAX: Final = 1 << 12
 _SPARE_OBJECTS_MAX: Final = 64
 """For more candidates the operators pay, because they build only the objects within a LIMIT."""
 _SEARCHED_SEGMENTS_MAX: Final = 16
 """The loop tries a value in so many open segments faster than their summaries exclude it."""
 _BY_ID: Final = Comparison("_birth", "in", ())
 _FETCHED: Final = f"{Operator.LOOKUP}: few rows are left"
+_GROUPED: Final = f"{Operator.LOOKUP}: the search aggregates its rows in one pass"
 _HANDED: Final = f"{Operator.HANDOVER}: the fragment runs over a copy of the candidates"
 _DIRECT, _DUCKDB = leaf_pb2.FRAGMENT_ENGINE_DIRECT, leaf_pb2.FRAGMENT_ENGINE_DUCKDB
 
@@ -73,25 +78,24 @@ class Lookup:
         checks = [_BY_ID if isinstance(one, IdCheck) else one for _, _, one in self._terms.values()]
         has_all = len(checks) == len(fragment.terms)
         decides = has_all and fragment.terms_exact
-        if not (any(map(is_equality, checks)) and (hands_over or decides)):
+        aggregates = not (hands_over or fragment.HasField("selection"))
+        counts = aggregates and counts_rows(fragment)
+        groups = SearchGroups(fragment, columns) if aggregates and not counts else None
+        if not ((groups or any(map(is_equality, checks))) and (hands_over or decides)):
             raise Unsupported
-        self._groups, self._rows_max = None, FEW_ROWS_MAX
+        self._rows_max = FEW_ROWS_MAX
+        self._counts = [call.name for call in fragment.aggregation.aggregates] if counts else []
+        self._last_step = _HANDED if hands_over else _GROUPED if groups else _FETCHED
         selection = leaf_pb2.Selection() if hands_over else fragment.selection
         names: Sequence[str] = selection.columns
         if hands_over:
             names = [*columns.by_name]
             self._rows_max = HANDED_ROWS_MAX if has_all else UNSEARCHED_ROWS_MAX
-        elif not fragment.HasField("selection"):
-            self._groups, self._rows_max = (
-                FewGroups(fragment.aggregation, columns),
-                _GROUPED_ROWS_MAX,
-            )
-            names = self._groups.names
         self._sort = SortKeys(selection, columns)
         self._selected = FoundColumns(columns, names, for_engine=hands_over)
         if hands_over and fragment.selection.limit and self._selected.has_objects:
             self._rows_max = min(self._rows_max, _SPARE_OBJECTS_MAX)
-        self._plan = SearchPlan(checks, self._sort.first, counts=bool(self._groups and not names))
+        self._plan = SearchPlan(checks, self._sort.first, counts, groups)
         self._is_by_id = _BY_ID in checks
         self._unsought = [one is _BY_ID or not is_equality(one) for one in checks]
 
@@ -117,7 +121,9 @@ class Lookup:
         fields, keyed, threads = columns.fields, columns.keyed, tools.threads
         reader = partial(ValueReader, tools.engine, fields, keyed, cancellation, threads=threads)
         enough = limit
-        if not order:
+        if self._plan.groups:
+            enough = None
+        elif not order:
             needs_all = self.hands_over or self._sort.names or limit is None
             enough = min(self._rows_max + 1, ROWS_MAX if needs_all else limit or 0)
         with (
@@ -138,14 +144,19 @@ class Lookup:
                 raise TooMany
             if run[loop.FOUND] > 1 and self._sort.names and (run[loop.HAS_TIES] or not order):
                 search.keep(self._sort.sorted(search.found(streams, reader), limit))
-            table = self._selected.table(search.found(streams, reader))
-        if self._groups:
-            table = self._groups.table(table, run[loop.FOUND] + run[loop.COUNTED])
+            omitted = None
+            if self._plan.groups:
+                table, omitted = search.groups(limit)
+            elif self._counts:
+                table = pa.table(dict.fromkeys(self._counts, integer_array([run[loop.COUNTED]])))
+            else:
+                table = self._selected.table(search.found(streams, reader))
         scans[0].pages_cached += sum(counts.cached.values())  # The fetch does not count by shard.
         for scan, view in zip(scans, views.values(), strict=True) if counts.read else ():
             scan.pages_read = counts.read_of(view.segments.scope_set)
         projection = self._selected.select_list if self.hands_over else ""
-        return FragmentResult(table, (*scans,), projection=projection, lookup=self)
+        is_large = bool(self._plan.groups) and run[loop.COUNTED] > ROWS_MAX
+        return FragmentResult(table, (*scans,), omitted, projection, lookup=self, is_large=is_large)
 
     def _bind(self, texts: Sequence[tuple[str, ...]]) -> tuple[list[Condition], list[_Searched]]:
         """The searched conditions and their checks, with the given values."""
@@ -172,12 +183,13 @@ class Lookup:
             raise Unsupported  # Operators plan the requests, and scan on all cores.
         scope, hits = IndexScope(view.schema.fields, self.columns.keyed, view.streams), run[HITS]
         wanted, paths = pruned(segments, at.summary.filled, terms, scope)
-        search.add(parts_to_search(at, wanted, self._plan.order), ROWS_MAX, at.of, at.derived)
+        rows_max = GROUPED_ROWS_MAX if self._plan.groups else ROWS_MAX
+        search.add(parts_to_search(at, wanted, self._plan.order), rows_max, at)
         paths += [f"{BIRTHS}(_id)"] if self._is_by_id else self._plan.paths(run)
         searched = f"{Operator.SEARCH}: the most selective index has {run[loop.ESTIMATE]} rows"
         return leaf_pb2.ShardScan(
             shard=number,
-            operators=[searched, _HANDED if self.hands_over else _FETCHED],
+            operators=[searched, self._last_step],
             positions=positions_of(view),
             rows_total=at.summary.rows_max,
             rows_candidate=run[loop.CANDIDATES],
@@ -232,8 +244,10 @@ def lookup_of(prepared: PreparedFragment, mode: FragmentMode, may_group: bool) -
     # The operators cache what a repeated aggregate needs, and then run no statement.
     hands_over = mode.hands_over_few and (selects or (may_group and prepared.runs == 1))
     shape = leaf_pb2.Fragment(selection=fragment.selection, aggregation=fragment.aggregation)
+    shape.time_zone = fragment.time_zone
     shape.aggregation.ClearField("conditions")
-    shape.aggregation.ClearField("top")
+    if shape.aggregation.HasField("top"):
+        shape.aggregation.top.rows = 1
     if fragment.selection.limit:
         shape.selection.limit = 1
     terms = [(one.path, one.operator, len(one.values_json)) for one in fragment.terms]

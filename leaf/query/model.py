@@ -85,7 +85,8 @@ class FragmentResult:
     ``stepped`` is the result of its local step, if that has
     run; ``table`` then has only the rows that the step has not read. If there is an ``owner``,
     nobody will ask for the same result once that is gone. ``lookup`` has made the result, and can
-    do so for other values (:mod:`leaf.query.lookup`).
+    do so for other values (:mod:`leaf.query.lookup`). If that ``is_large``, the operators should
+    run the fragment when it is repeated.
     """
 
     table: pa.Table
@@ -101,6 +102,7 @@ class FragmentResult:
     stepped: pa.Table | None = None
     owner: object = None
     lookup: Any = None
+    is_large: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,7 +28,6 @@ from leaf.query.engine_scan import (
     engine_result,
 )
 from leaf.query.estimate import estimated
-from leaf.query.few_partials import kernels_over_cached_rows, kernels_over_few_rows
 from leaf.query.few_rows import FewRows
 from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools
@@ -138,19 +137,13 @@ def _estimate(run: Run, _: Step) -> FragmentResult:
     return estimated(run.shards, run.prepared.fragment)
 
 
-def _search(run: Run, step: Step) -> FragmentResult | None:
+def _search(run: Run, step: Step) -> None:
     lookup = FewRows(run.shards, run.prepared, run.reader, step.rows_max)
-    if run.prepared.fragment.HasField("aggregation") and (
-        job := kernels_over_cached_rows(lookup, run.tools, run.mode)
-    ):
-        run.notes[-1] = f"{Operator.KERNELS}: the rows of an earlier index search are cached"
-        return _kernel_result(run, job.run(run.requested))
     if lookup.search():
         run.lookup = lookup
         run.notes[-1] = f"{step.operator}: the most selective index has {lookup.estimate} rows"
     else:
         run.notes.pop()  # There is nothing for it to search, as in most small collections.
-    return None
 
 
 def _usual_rows(run: Run, _: Step) -> FragmentResult | None:
@@ -289,8 +282,7 @@ def _name_rollup(run: Run) -> None:
 
 def _kernels(run: Run, _: Step) -> FragmentResult:
     if run.lookup:
-        job = kernels_over_few_rows(run.lookup, run.tools, run.mode)
-        return _kernel_result(run, job.run(run.requested))
+        raise Unsupported("indexes leave few rows")
     with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):
         return _kernel_result(run, _over_whole_columns(run))
 

@@ -4,6 +4,7 @@ With all blocks in the cache, a search is one call for each shard, however many 
 """
 
 import math
+import mmap
 import struct
 from array import array
 from collections.abc import Callable, Iterable, Sequence
@@ -11,8 +12,11 @@ from itertools import accumulate
 from typing import Any, Final, TypeGuard, cast
 
 import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
 
-from leaf.compiled import index_source, value_source
+from alder_common.compiled.interpreter import key_of
+from leaf.compiled import group_source, index_source, value_source
 from leaf.compiled import search_source as loop
 from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import integers, zeros
@@ -20,7 +24,9 @@ from leaf.compiled.search_source import CHECK_WORDS, EQUAL, FIRST_CHECK, GREATER
 from leaf.compiled.value_source import KEY_MAX, MISSED
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.indexes import hashes, sorted_values, terms, zones
-from leaf.query.search_inputs import Order, hidden_rows
+from leaf.kernels.aggregation import OmittedGroups
+from leaf.query.search_groups import SearchGroups
+from leaf.query.search_inputs import Order
 from leaf.remote.requests import AT_ONCE
 from leaf.rows.row_ids import Streams
 from leaf.scan.checks import AnyString, Comparison, ValueCheck
@@ -32,11 +38,15 @@ from leaf.segment.descriptions import SEARCHED_MARK, Parts, number_of
 from leaf.segment.page_reader import PageReader, Positions, Unreadable
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import SelectedRows
+from leaf.snapshot.visibility import Visibility
 
 VALUES_MAX: Final = 64
 """A longer IN list is looked up in each segment's whole dictionary."""
 ROWS_MAX: Final = 1 << 15
+GROUPED_ROWS_MAX: Final = 1 << 20
+"""More candidates are aggregated faster by the kernels, on all cores and with cached partials."""
+_BRIEF_GROUPED_ROWS: Final = 1 << 19
+_BUFFER_WORDS: Final = loop.BUFFERS_COUNT * GROUPED_ROWS_MAX
 _NO_LIMIT: Final = 1 << 62
 _FIRST_WAVE: Final = 8
 _WAVE_MAX: Final = 256
@@ -60,8 +70,8 @@ _PATHS: Final = {
 _INDEXED: Final = "string:", "int:", "bool:", "_key", "_birth"
 _TEXTS: Final = "string:", "list<string>:", "_key"
 _FLOAT, _WORD = struct.Struct("d"), struct.Struct("q")
-_FREE: Final[list[array[int]]] = []
-"""Buffers of earlier searches. There are as many as have run at once."""
+_FREE: Final[list[tuple[NDArray[np.int64], int]]] = []
+"""The memory of earlier searches, with its address. Only the pages that they used are resident."""
 
 
 class TooMany(Unsupported):
@@ -97,10 +107,18 @@ def comparison_of(check: ValueCheck) -> Comparison:
 class SearchPlan:
     """All of a search that does not depend on the values. Thread-safe.
 
-    One of the checks must be an equality. ``counts``: only the number of rows is needed.
+    ``counts``: only the number of rows is needed. Unless the rows are aggregated to ``groups``, one
+    of the checks must be an equality.
     """
 
-    def __init__(self, checks: Sequence[ValueCheck], order: Order | None, counts: bool) -> None:
+    def __init__(
+        self,
+        checks: Sequence[ValueCheck],
+        order: Order | None,
+        counts: bool,
+        groups: SearchGroups | None = None,
+    ) -> None:
+        self.groups: Final = groups
         self.checks: Final = [*map(comparison_of, checks)]
         self.order: Final = order
         self.words: Final = zeros(FIRST_CHECK + len(checks) * CHECK_WORDS)
@@ -117,11 +135,15 @@ class SearchPlan:
             words[at + loop.SIGNS] = _SIGNS[operator]
             words[at + loop.IS_EQUALITY], words[at + loop.IN_LIST] = is_indexed, is_list
             words[at + loop.IS_PREFIX] = operator == "prefix"
+        self._checks_end = len(words)
+        if groups:
+            words[loop.GROUPING], words[loop.ROOM] = len(words), GROUPED_ROWS_MAX
+            words.extend(groups.words)
         self._paths: dict[tuple[int, ...], list[str]] = {}
 
     def paths(self, run: array[int]) -> list[str]:
         """The access paths that a run has used."""
-        used = (*run[FIRST_CHECK + loop.PATHS :: CHECK_WORDS],)
+        used = (*run[FIRST_CHECK + loop.PATHS : self._checks_end : CHECK_WORDS],)
         if (found := self._paths.get(used)) is None:
             found = [
                 f"{path}({_path_of(check.column)})"
@@ -151,8 +173,15 @@ class Search(PageReader):
         super().__init__(cancellation, plan.words)
         self._plan, run = plan, self.run
         self._sought: list[object] = []
-        self._buffers = _FREE.pop() if _FREE else zeros(loop.BUFFERS_COUNT * ROWS_MAX)
-        run[loop.BUFFERS] = self._buffers.buffer_info()[0]
+        self._buffers, run[loop.BUFFERS] = _FREE.pop() if _FREE else _allocate()
+        if plan.groups:
+            run[run[loop.GROUPING] + group_source.MEMORY] = run[loop.BUFFERS] + 8 * _BUFFER_WORDS
+            used = (
+                group_source.STRING_OFFSETS
+                if plan.groups.has_strings
+                else group_source.STRING_SLOTS
+            )
+            self._buffers[_BUFFER_WORDS : _BUFFER_WORDS + used] = 0
         run[loop.LIMIT] = _NO_LIMIT if limit is None else min(limit, _NO_LIMIT)
         self.seek(values)
 
@@ -160,7 +189,7 @@ class Search(PageReader):
         return self
 
     def __exit__(self, *_: object) -> None:
-        _FREE.append(self._buffers)
+        _FREE.append((self._buffers, self.run[loop.BUFFERS]))
         self.cache.count_hits(self.run[value_source.HITS])
 
     def seek(self, values: Iterable[Sequence[Scalar]]) -> None:
@@ -189,22 +218,28 @@ class Search(PageReader):
         run[check + loop.SOUGHT_COUNT] = len(sought) - 1
         self._sought += sought, text
 
-    def add(
-        self,
-        parts: Parts,
-        rows_max: int,
-        visible: Callable[[Segment | MemtableChunk], SelectedRows],
-        hidden: dict[Any, Any],
-    ) -> None:
+    def add(self, parts: Parts, rows_max: int, at: Visibility | None) -> None:
         """Searches the parts of one shard, and reads up to ``rows_max`` rows of its segments.
 
-        ``visible`` selects the rows of a part that may be found. ``hidden`` keeps the others.
+        ``at`` is needed if any part hides rows.
         """
-        run, search = self.run, LIBRARY.functions[loop.search,]
+        run, first = self.run, len(self.parts)
         if not self.extend(parts):
             raise Unsupported("the shards have separate caches")
         run[loop.END] = len(self.parts)
-        run[loop.HIDDEN_ROWS], run[loop.ROWS_LEFT] = id(hidden), rows_max
+        run[loop.HIDDEN_ROWS], run[loop.ROWS_LEFT] = id(at.derived if at else self.held), rows_max
+        if self._plan.groups:  # A refusal, or the move to a thread, must not waste much work.
+            run[loop.ESTIMATES] = 1
+            self._search_parts(at)
+            run[loop.ESTIMATES], run[loop.NEXT], run[loop.TRIED] = 0, first, 0
+            if run[loop.COUNTED] > rows_max:
+                raise TooMany(f"indexes and zone maps leave {run[loop.COUNTED]} rows")
+            if run[loop.COUNTED] > _BRIEF_GROUPED_ROWS:
+                self.work.may_take_long()
+        self._search_parts(at)
+
+    def _search_parts(self, at: Visibility | None) -> None:
+        run, search = self.run, LIBRARY.functions[loop.search,]
         run[loop.CANDIDATES] = run[loop.SCANNED] = run[loop.PARTS_WITH_ROWS] = 0
         run[loop.WAVE] = _FIRST_WAVE if run[loop.LIMIT] < _NO_LIMIT else _WAVE_MAX
         while True:
@@ -214,7 +249,7 @@ class Search(PageReader):
             if run[loop.NEXT] == run[loop.END]:
                 return
             self.work.check()
-            if not run[MISSED] or run[loop.NEXT] > _WAVE_MAX:
+            if not (run[MISSED] or run[loop.GROUPING]) or run[loop.NEXT] > _WAVE_MAX:
                 self.work.may_take_long()
             if 0 < tried <= run[loop.NEXT]:
                 self.held.clear()
@@ -224,24 +259,42 @@ class Search(PageReader):
             except Unreadable as error:
                 raise Unsearchable(error.column) from None
             for part, _, _ in hiding:
-                own = cast("Segment | MemtableChunk", self.parts[part])
-                key, bitmap = hidden_rows(visible(own))
-                hidden[key] = (bitmap,)
+                _supply_hidden(
+                    cast(Visibility, at), cast("Segment | MemtableChunk", self.parts[part])
+                )
             if self.has_remote:  # A round of requests takes longer than many searches.
                 run[loop.WAVE] = max(run[loop.WAVE], AT_ONCE)
 
     def positions(self) -> Positions:
         """The found rows. Each is the index of one of the ``parts``, shifted, plus a row."""
-        return np.frombuffer(self._buffers, np.int64, self.run[loop.FOUND]).copy()
+        return self._buffers[: self.run[loop.FOUND]].copy()
 
     def keep(self, indexes: Positions) -> None:
         """Reorders the found rows, and drops the others."""
         kept = self.positions()[indexes]
-        self._buffers[: len(kept)], self.run[loop.FOUND] = integers(kept.tobytes()), len(kept)
+        self._buffers[: len(kept)], self.run[loop.FOUND] = kept, len(kept)
 
     def found(self, streams: Sequence[Streams], reader: Callable[[], ValueReader]) -> FoundRows:
         """The found rows, for a fetch. ``streams``: those of each part's shard."""
         return FoundRows(self, self.positions(), streams, reader)
+
+    def groups(self, first: int | None) -> tuple[pa.Table, OmittedGroups | None]:
+        """The result of an aggregation; see :meth:`SearchGroups.table`."""
+        head, memory = self.run[self.run[loop.GROUPING] :], self._buffers[_BUFFER_WORDS:]
+        return cast(SearchGroups, self._plan.groups).table(head, memory, first)
+
+
+def _supply_hidden(at: Visibility, part: Segment | MemtableChunk) -> None:
+    number = part.scope << 1 if isinstance(part, Segment) else part.number << 1 | 1
+    for layer, bitmap in enumerate(at.hidden_in(part)):
+        at.derived[key_of(-1 - layer, number)] = (bitmap,)
+
+
+def _allocate() -> tuple[NDArray[np.int64], int]:
+    """numpy would ask for huge pages, which make memory resident that no search has used."""
+    size_bytes = 8 * (_BUFFER_WORDS + group_source.MEMORY_WORDS)
+    words = np.frombuffer(mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE), np.int64)
+    return words, words.ctypes.data
 
 
 def _float_key(value: float) -> int:

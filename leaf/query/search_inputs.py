@@ -7,18 +7,14 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder_common.compiled.interpreter import key_of
 from leaf.compiled import value_source
 from leaf.compiled.page_loops import integers
 from leaf.compiled.value_source import KEY_MAX, PART_HIDES, PART_WORDS
 from leaf.indexes.sorted_values import keys_of
 from leaf.rows.tombstones import Mask
-from leaf.segment.dead_rows import bitmap_of
 from leaf.segment.descriptions import Parts
-from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import SelectedRows
 from leaf.snapshot.visibility import Visibility
 
 
@@ -82,14 +78,3 @@ def parts_to_search(at: Visibility, wanted: Mask, order: Order | None) -> Parts:
     if wanted is filled:
         at.derived[key] = made
     return made
-
-
-def hidden_rows(visible: SelectedRows) -> tuple[int, bytes]:
-    """The key and the serialized bitmap of the rows of a part that are not among these."""
-    part = visible.part
-    if visible.dead is not None:
-        bitmap = visible.dead.bitmap
-    else:
-        bitmap = bitmap_of(visible.numbers()).flip(0, part.rows)
-    number = part.scope << 1 if isinstance(part, Segment) else part.number << 1 | 1
-    return key_of(-1, number), bitmap.serialize()

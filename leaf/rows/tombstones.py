@@ -10,7 +10,7 @@ has a bitmap of the rows that they delete. This module does no I/O of its own.
 """
 
 import secrets
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain
@@ -45,7 +45,9 @@ class DeletedRows:
     @classmethod
     def of(cls, ascending: RowIds) -> DeletedRows:
         """Removes the duplicates of sorted row ids."""
-        row_ids = ascending[np.diff(ascending, prepend=-1) != 0]
+        is_first = np.ones(len(ascending), np.bool_)
+        is_first[1:] = ascending[1:] != ascending[:-1]
+        row_ids = ascending[is_first]
         return cls(row_ids, xxhash.xxh3_128_intdigest(row_ids.data))
 
 
@@ -165,6 +167,16 @@ class Archive:
         """The largest id of a deleting row in each source partition."""
         return last_row_ids(self.pages["last_deleter"])
 
+    def serialized(self, segment: int) -> bytes:
+        """The bitmap of a segment in Roaring's portable format."""
+        if (known := self._serialized.get(segment)) is None:
+            known = self._serialized[segment] = self.dead.get(segment, FrozenBitMap()).serialize()
+        return known
+
+    @cached_property
+    def _serialized(self) -> dict[int, bytes]:
+        return {}
+
     @cached_property
     def identity(self) -> bytes:
         """Tells this object from any other, in cache keys."""
@@ -180,8 +192,7 @@ class Archive:
 
     def changes_from(self, earlier: Archive) -> dict[int, FrozenBitMap | None]:
         """The argument for :meth:`with_dead` that turns the bitmaps of ``earlier`` into these."""
-        changed = {at: rows for at, rows in self.dead.items() if earlier.dead.get(at) is not rows}
-        return dict.fromkeys(earlier.dead.keys() - self.dead.keys()) | changed
+        return changed_bitmaps(earlier.dead, self.dead)
 
     def read(self, pages: Mask | None = None, cached: bool = False) -> Iterator[TombstoneBlock]:
         """Reads the pages that a mask selects, or all. Raises AlderError(CORRUPT)."""
@@ -201,10 +212,15 @@ class Tombstones:
 
     The ``recent`` ones are a list of blocks of decreasing size. Adding tombstones is cheap, because
     usually only the small blocks at the end are merged.
+
+    ``located`` has, for segments and chunks of the live tail, the rows that the recent tombstones
+    delete, except for the blocks ``unlocated`` (:mod:`leaf.snapshot.located_tombstones`).
     """
 
     recent: tuple[TombstoneBlock, ...] = ()
     archive: Archive = field(default=Archive())
+    located: Mapping[Hashable, FrozenBitMap] = field(default_factory=dict, compare=False)
+    unlocated: tuple[TombstoneBlock, ...] = field(default=(), compare=False)
 
     def __len__(self) -> int:
         return self.recent_count + self.archive.count
@@ -269,7 +285,25 @@ class Tombstones:
         blocks = [*self.recent, block]
         while len(blocks) > 1 and len(blocks[-2]) <= 2 * len(blocks[-1]):
             blocks[-2:] = [TombstoneBlock.merged(blocks[-2:])]
-        return replace(self, recent=tuple(blocks))
+        unlocated = (*self.unlocated, block) if self.located else ()
+        return replace(self, recent=tuple(blocks), unlocated=unlocated)
+
+    def with_blocks(self, blocks: Sequence[TombstoneBlock]) -> Tombstones:
+        """Like :meth:`added`, but keeps all blocks as they are, and so what is cached for them."""
+        return replace(self, recent=(*self.recent, *blocks), unlocated=(*self.unlocated, *blocks))
+
+    @property
+    def ready(self) -> Mapping[Hashable, FrozenBitMap]:
+        """For the parts in ``located``, the rows that any recent tombstone deletes."""
+        return {} if self.unlocated else self.located
+
+
+def changed_bitmaps[K](
+    earlier: Mapping[K, FrozenBitMap], later: Mapping[K, FrozenBitMap]
+) -> dict[K, FrozenBitMap | None]:
+    """The bitmaps that are new or have been replaced, and None for those that are gone."""
+    changed = {name: rows for name, rows in later.items() if earlier.get(name) is not rows}
+    return dict.fromkeys(earlier.keys() - later.keys()) | changed
 
 
 def before(row_ids: RowIds, ends: RowIds) -> Mask:

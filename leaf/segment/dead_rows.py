@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from pyroaring import BitMap, FrozenBitMap
 
 from leaf.rows.row_ids import RowIds
+from leaf.segment.descriptions import Chunk
 from leaf.segment.reader import Segment
 from leaf.segment.row_lookup import rows_with_ids
 
@@ -22,7 +23,7 @@ _OTHERS_KEY: Final = b"alive"
 
 
 class DeadRows:
-    """The rows of a segment that are deleted at some cut."""
+    """The rows of a segment, or of a chunk of the live tail, that are deleted at some cut."""
 
     def __init__(self, bitmap: FrozenBitMap) -> None:
         self.bitmap: Final = bitmap
@@ -37,15 +38,19 @@ class DeadRows:
         """Those of some ascending rows that are not dead."""
         return rows_of(bitmap_of(rows) - self.bitmap)
 
-    def others(self, segment: Segment) -> Rows:
-        """All other rows of the segment.
+    def others(self, part: Segment | Chunk) -> Rows:
+        """All other rows of the part.
 
-        Only the page cache keeps the array, so a scan of many segments does not hold all of theirs.
+        Only the page cache keeps a segment's array, so a scan does not hold those of all segments.
         """
-        if (rows := self._others()) is None:
-            rows = rows_of(self.bitmap.flip(0, segment.rows))
+        if (known := self._others()) is not None:
+            return known
+        rows = rows_of(self.bitmap.flip(0, part.rows))
+        if isinstance(part, Segment):
             self._others = weakref.ref(rows)
-            segment.blocks.replace_cached(_OTHERS_KEY, rows, rows.nbytes)
+            part.blocks.replace_cached(_OTHERS_KEY, rows, rows.nbytes)
+        else:
+            self._others = lambda: rows
         return rows
 
 

@@ -225,12 +225,12 @@ class Compaction:
     def _with_history(
         self, plan: MergePlan, inputs: Sequence[SegmentEntry], view: ShardView
     ) -> MergePlan:
-        """Adds a second output for the dead rows, if most of the rows that stay are dead."""
+        """Adds a second output for the dead rows, if many of the rows that stay are dead."""
         gone = list(map(bitmap_of, plan.dropped)) or [NO_ROWS] * len(inputs)
         archived_rows = (view.tombstones.archive.dead.get(one, NO_ROWS) for one in plan.inputs)
         dead = list(map(FrozenBitMap.__sub__, archived_rows, gone, strict=True))
         rows = sum(one.rows for one in inputs) - sum(map(len, gone))
-        if not splits(rows, sum(map(len, dead)), self._settings):
+        if not splits(rows, sum(map(len, dead)), self._settings, len(inputs) > 1):
             return plan
         not_dead = (rows_of(own.flip(0, one.rows)) for own, one in zip(dead, inputs, strict=True))
         number = self._replica.segments.new_number()

@@ -30,6 +30,7 @@ OLD_COLUMN_BYTES_MAX: Final = 512 << 20
 """Some readers decode a whole column, so old segments are not merged beyond this size of one."""
 _SPLIT_SHARE: Final = 4
 """Dead rows get a segment of their own if they are at least 1/N of a usual seal."""
+_MERGED_DEAD_SHARE: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,9 +97,13 @@ def _choose_among(
     return _early(moved[False], state, settings) or _early(moved[True], state, settings)
 
 
-def splits(rows: int, dead: int, settings: LeafSettings) -> bool:
-    """True if a merge of so many rows should put the dead ones into a segment of their own."""
-    return settings.merge_factor >= 2 and max(rows / 2, _history_rows_min(settings)) <= dead < rows
+def splits(rows: int, dead: int, settings: LeafSettings, is_merged: bool = False) -> bool:
+    """True if the dead ones of so many rows should get a segment of their own.
+
+    That costs little for rows that are rewritten anyway, because their segment ``is_merged``.
+    """
+    dead_min = max(rows / (_MERGED_DEAD_SHARE if is_merged else 2), _history_rows_min(settings))
+    return settings.merge_factor >= 2 and dead_min <= dead < rows
 
 
 def _history_rows_min(settings: LeafSettings) -> int:

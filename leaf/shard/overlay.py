@@ -344,8 +344,7 @@ class _AppliedChanges:
             step = np.asarray([self._newest_log_time_us // log_time.step_us], np.int64)
             log_time = log_time.passed(self._own_stream, np.zeros(1, np.int64), step)
         own = replace(self._own, positions=view.positions, log_time=log_time)
-        recent = (*view.tombstones.recent, *self._committed_tombstones.recent)
-        tombstones = replace(view.tombstones, recent=recent)
+        tombstones = view.tombstones.with_blocks(self._committed_tombstones.recent)
         committed = replace(view, streams=streams, tombstones=tombstones, log_time=log_time)
         if self._is_truncated:
             committed = replace(committed, segments=_NO_SEGMENTS, tail=(), tombstones=Tombstones())

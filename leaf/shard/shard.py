@@ -51,6 +51,7 @@ from leaf.shard.store_writer import StoreWriter
 from leaf.shard.tail_growth import TailGrowth
 from leaf.shard.truncating import current_documents, with_truncations
 from leaf.shard.write_set import WriteSet, write_set_of
+from leaf.snapshot.located_tombstones import locate_tombstones
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
 
@@ -475,7 +476,7 @@ class Shard:
             write_set = self._tail.mapped(write_set)
             self._writer.write(write_set)
             self._pending = pending
-            record, view = write_set.record, self._with_rows(write_set)
+            record, view = write_set.record, locate_tombstones(self._with_rows(write_set))
         self._writer.set_record(stream, record)
         self.digests.note_push(push, view.counters.digest)
         self._acceptance, self._replica.view = state, view

@@ -17,6 +17,7 @@ from leaf.format import keyspace
 from leaf.format.keyspace import Manifest
 from leaf.rows.tombstones import Archive
 from leaf.segment.files import SegmentFiles
+from leaf.snapshot.located_tombstones import locate_tombstones
 from leaf.snapshot.view import ShardView
 
 
@@ -76,7 +77,7 @@ class ReplicaState:
         batch.put(keyspace.META, keyspace.MANIFEST_KEY, keyspace.encode_manifest(manifest))
         self.commit(batch)
         self.segments.retire(self.manifest.numbers - manifest.numbers)
-        self.manifest, self.view = manifest, view
+        self.manifest, self.view = manifest, locate_tombstones(view)
 
     def _put_archive(self, batch: Batch, manifest: Manifest, archive: Archive) -> Manifest:
         """Writes the bitmaps that have changed, and returns the manifest with the new runs."""

@@ -189,15 +189,28 @@ class MemtableChunk:
 
         ``row_ids`` must be ascending.
         """
-        begin, end = row_ids.searchsorted(self._row_id_range)
+        begin, end = row_ids.searchsorted(self.row_id_range)
         if begin == end:
             return np.empty(0, dtype=np.int64)
+        if self._is_ascending:
+            places = self._row_ids.searchsorted(row_ids[begin:end])
+            return places[self._row_ids[places] == row_ids[begin:end]]
         if end - begin == 1:
             return np.flatnonzero(self._row_ids == row_ids[begin])
         return np.flatnonzero(is_member(self._row_ids, row_ids[begin:end]))
 
     @cached_property
-    def _row_id_range(self) -> NDArray[np.int64]:
+    def _is_ascending(self) -> bool:
+        return bool((self._row_ids[1:] > self._row_ids[:-1]).all())
+
+    @cached_property
+    def identity(self) -> tuple[int, int]:
+        """Tells the chunk from all others of its replica, also in other processes."""
+        return self._row_ids.item(0), self.rows
+
+    @cached_property
+    def row_id_range(self) -> NDArray[np.int64]:
+        """The smallest row id, and the first after the largest."""
         return np.asarray([self._row_ids.min(), self._row_ids.max() + 1])
 
     def row_ids(self) -> NDArray[np.int64]:

@@ -125,7 +125,7 @@ class SelectedRows:
     @property
     def rows(self) -> Rows | None:
         """The ascending row numbers; None if all rows are selected."""
-        if self.dead is not None and isinstance(self.part, Segment):
+        if self.dead is not None:
             return self.dead.others(self.part)
         return self._rows
 

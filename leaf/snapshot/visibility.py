@@ -3,8 +3,9 @@
 A row is visible if the cut includes it, and it is neither deleted nor expired at that cut.
 
 A cut that includes all archived tombstones, as the cut of a current query does, takes each
-segment's bitmap as it is, and adds the rows of the recent tombstones. An earlier cut reads the
-archive and builds bitmaps of its own.
+segment's bitmap as it is, and adds the rows of the recent tombstones. The writer has found these
+for the newest cut (:mod:`leaf.snapshot.located_tombstones`). An earlier cut builds bitmaps of its
+own, and may have to read the archive.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
@@ -18,16 +19,18 @@ from pyroaring import FrozenBitMap
 from alder_common.telemetry.metrics import Cache, count_lookup
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import DeletedRows, Mask, TombstoneBlock, before, is_member
-from leaf.segment.dead_rows import NO_ROWS, DeadRows, bitmap_of_ids, united
+from leaf.segment.dead_rows import NO_ROWS, DeadRows, bitmap_of, bitmap_of_ids, united
 from leaf.segment.page_cache import ENTRY_BYTES
 from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
+from leaf.snapshot.located_tombstones import name_of
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import SelectedRows
 from leaf.snapshot.view import ShardView
 
 _IDS_AT_ONCE: Final = 1 << 20
 _LAST_KEY: Final = b"dead"
+_EMPTY: Final = NO_ROWS.serialize()
 _NO_ROWS: Final = np.empty(0, np.int64)
 
 
@@ -71,7 +74,12 @@ class Visibility:
         """What searches have computed for this cut."""
         self._archive = archive = view.tombstones.archive
         self.is_current = not archive.runs or bool(before(archive.last_deleters, ends).all())
-        self._recent = [one for one in self._recent_rows() if len(one.row_ids)]
+        is_newest = all(before(one.last_deleters, ends).all() for one in view.tombstones.recent)
+        self._located = view.tombstones.ready if is_newest and not len(self._erased) else {}
+
+    @cached_property
+    def _recent(self) -> Sequence[DeletedRows]:
+        return [one for one in self._recent_rows() if len(one.row_ids)]
 
     @cached_property
     def rows_max(self) -> NDArray[np.int64]:
@@ -111,7 +119,10 @@ class Visibility:
     def _unknown_counts(self) -> Mask:
         """The segments that may have fewer visible rows than ``rows_max``."""
         segments, partly = self.segments, self.segments.any_after(self.ends)
-        for one in self._recent:
+        if self._located:
+            located = (bool(self._located.get(one.number, True)) for one in segments)
+            partly = partly | np.fromiter(located, np.bool_, len(segments))
+        for one in () if self._located else self._recent:
             partly = partly | segments.may_have(one.row_ids)
         if self.oldest_us is not None:
             partly = partly | (segments.time_lows_us < self.oldest_us)
@@ -129,26 +140,52 @@ class Visibility:
         dead = None
         if isinstance(part, Segment):
             dead = self.dead_in(part)
+        elif (located := self._located.get(part.identity)) is not None:
+            dead = DeadRows(located) if located else None
         elif self._recent:
             mask = ~self._dead_in_tail(part.row_ids()) & (True if mask is None else mask)
         rows = None if mask is None or mask.all() else np.flatnonzero(mask)
         return SelectedRows(part, None, dead).narrowed(rows)
+
+    def hidden_in(self, part: MemtableChunk | Segment) -> tuple[bytes, bytes]:
+        """Two serialized bitmaps that together have the rows of a part that are not visible.
+
+        The first has those of archived tombstones, which may be many and rarely change.
+        """
+        located, oldest_us = self._located.get(name_of(part)), self.oldest_us
+        has_expired = oldest_us is not None and part.time_low_us < oldest_us
+        is_inside = (
+            self.is_current and not has_expired and before(part.last_row_ids, self.ends).all()
+        )
+        if is_inside and located is not None:
+            archived = (
+                self._archive.serialized(part.number) if isinstance(part, Segment) else _EMPTY
+            )
+            return archived, located.serialize()
+        visible = self.of(part)
+        if visible.dead is not None:
+            return _EMPTY, visible.dead.bitmap.serialize()
+        return _EMPTY, bitmap_of(visible.numbers()).flip(0, part.rows).serialize()
 
     def dead_in(self, segment: Segment) -> DeadRows | None:
         """The rows of a segment that are deleted at the cut; None if there are none."""
         archived = self._archive.dead.get(segment.number, NO_ROWS)
         if archived and not self.is_current:
             archived = self._archived_earlier(segment)
-        if not (archived or self._recent):
+        located = self._located.get(segment.number)
+        if not (archived or (self._recent if located is None else located)):
             return None
         last = cast("_Last | None", segment.blocks.peek_cached(_LAST_KEY))
         known = {} if last is None else last.recent
-        recent = {
-            one.digest: known[one.digest]
-            if one.digest in known
-            else bitmap_of_ids(segment, one.row_ids)
-            for one in self._recent
-        }
+        if located is not None:
+            recent = {id(located): located}
+        else:
+            recent = {
+                one.digest: known[one.digest]
+                if one.digest in known
+                else bitmap_of_ids(segment, one.row_ids)
+                for one in self._recent
+            }
         is_current = (
             last is not None and last.archived is archived and known.keys() == recent.keys()
         )

@@ -1,6 +1,7 @@
 """A search of all segments at once gives what a scan gives, in a fixed number of calls."""
 
 import random
+import re
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import product
@@ -21,7 +22,7 @@ from alder_common.fragments.lookup_call import values_of
 from leaf.compiled import page_loops
 from leaf.engine import duckdb_pool
 from leaf.engine.duckdb_pool import Cancellation
-from leaf.query import executor, few_rows, operators, search
+from leaf.query import executor, few_rows, search
 from leaf.query.lookup import Lookup
 from leaf.query.scan import Scan
 from leaf.scan import found_rows, row_values
@@ -29,11 +30,9 @@ from leaf.scan.checks import Comparison
 from leaf.scan.threads import ScanThreads
 from leaf.scan.unsupported import Unsupported
 from leaf.segment import page_reader
-from leaf.segment.dead_rows import DeadRows
 from leaf.segment.descriptions import Parts
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import SelectedRows
 
 SIZES = [9_000, 20_000, 40, 3_000, 1]
 ROWS = sum(SIZES) + 700
@@ -179,25 +178,78 @@ def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, mo
     assert len(batches) > volume.cases(40)
 
 
-def test_groups_of_few_rows_equal_those_of_a_scan(asked, monkeypatch):
-    rng, copies = random.Random(3), calls_of(monkeypatch, operators, "kernels_over_few_rows")
-    for _ in range(volume.cases(40)):
-        where, key = statement(rng, asked.rows)[1], rng.choice(["kind", "few", "flag"])
-        sql = f"select {key}, count(*), sum(n), count(word) from c where {where} group by 1"
-        for at, may_look_up in product((None, None, 21_234), (True, False)):
-            groups = {}
-            for value, n, word in asked.ask(
-                f"select {key}, n, word from c where {where}", at, **SCAN
-            ):
-                groups[value] = groups.get(value, 0) + np.array([1, n, word is not None])
-            with monkeypatch.context() as patch:
-                if not may_look_up:
-                    patch.setattr(executor, "lookup_of", lambda *_: None)
-                found = asked.ask(sql, at, defers_builds=True)
-            if asked.scan.operators[-1].startswith(("kernels:", "direct lookup:")):
-                assert len(found) == len(groups), sql
-                assert {*found} == {(value, *own.tolist()) for value, own in groups.items()}, sql
-    assert len(copies) > volume.cases(40)
+KEYS = ["kind", "word", "few", "flag", "big", "few // 7", "n // 1000 * 1000", "big // 4611686018"]
+KEYS += ["date_trunc('second', epoch_ms(few))", "epoch_ms(n)::DATE", "date_trunc('week', _time)"]
+KEYS += ["time_bucket(INTERVAL 7 second, epoch_ms(n))", "time_bucket('5 days', _time)", "_time"]
+KEYS += ["date_trunc('day', make_timestamp(few))"]
+CALLS = ["count(*)", "count(word)", "count(f)", "count(flag)", "sum(big)", "sum(few)", "avg(n)"]
+CALLS += ["min(big)", "max(big)", "min(few)", "max(_time)", "min(f)", "max(f)", "sum(f)", "avg(f)"]
+CALLS += ["sum(mixed)", "max(mixed)"]
+EXACT = [condition for condition in OTHERS if not re.fullmatch(r"few .*\.5", condition)]
+ONE_PASS = "direct lookup: the search aggregates its rows in one pass"
+
+
+def comparable(rows):
+    """Sums of floats depend on their order in the last digits."""
+
+    def rounded(value):
+        if isinstance(value, dict):
+            return {name: rounded(one) for name, one in value.items()}
+        return f"{value:.9e}" if isinstance(value, float) else value
+
+    return sorted(repr([*map(rounded, row)]) for row in rows)
+
+
+def test_generated_aggregates_equal_those_of_duckdb(asked, monkeypatch):
+    rng, count, in_one_pass = random.Random(3), volume.cases(200), 0
+    cache = asked.shard.view.segments[0].blocks.cache
+    for _ in range(count):
+        where = " and ".join(
+            [rng.choice([equality(rng, asked.rows), "n >= 0"]), *rng.sample(EXACT, 2)]
+        )
+        keys, calls = rng.sample(KEYS, rng.randrange(4)), rng.sample(CALLS, rng.randrange(2, 5))
+        sql = f"select {', '.join(keys + calls)} from c where {where} group by all"
+        at = rng.choice([None, None, 9_000, 21_234, ROWS - 300])
+        if rng.random() < 0.3:
+            cache.clear()
+        found = comparable(asked.ask(sql, at, defers_builds=True))
+        if asked.scan.operators[-1] == ONE_PASS:
+            in_one_pass += 1
+            assert found == comparable(asked.ask(sql, at, memoise=False, **SCAN)), sql
+    assert in_one_pass > 0.8 * count
+
+
+def test_a_top_n_sends_its_first_groups_and_their_ties(asked):
+    totals = {}
+    for row in asked.rows[100:]:
+        totals[row.get("few")] = totals.get(row.get("few"), 0) + 1
+    for direction, limit in product(("desc", "asc"), (1, 60, 70)):
+        sql = f"select few, count(*) from c where n >= 100 group by 1 order by 2 {direction}"
+        found = asked.ask(f"{sql} limit {limit}", defers_builds=True)
+        last = sorted(totals.values(), reverse=direction == "desc")[limit - 1]
+        is_needed = last.__le__ if direction == "desc" else last.__ge__
+        assert dict(found) == {key: total for key, total in totals.items() if is_needed(total)}
+        assert asked.scan.operators[-1] == ONE_PASS
+
+
+def test_the_operators_get_what_the_search_cannot_aggregate(tmp_path, monkeypatch):
+    rows = [{"n": n, "few": 1, "big": (1 << 62) + n, "f": 1e308} for n in range(40_000)]
+    with asked_shard(tmp_path) as asked:
+        asked.push(rows, seal=True)
+
+        def groups(items):
+            found = asked.ask(
+                f"select {items} from c where few = 1 group by all", defers_builds=True
+            )
+            return len(found), asked.scan.operators[-1] == ONE_PASS
+
+        assert groups("n // 2, sum(n)") == (20_000, True)
+        assert groups("n // 2, sum(n)") == (20_000, False)  # A repeated one reuses partials.
+        assert groups("n, sum(n)") == (40_000, False)
+        assert groups("big // 7, sum(n)") == (5_715, False)
+        assert groups("sum(f)") == (1, False)
+        monkeypatch.setattr("leaf.query.lookup.GROUPED_ROWS_MAX", 39_999)
+        assert groups("sum(n)") == (1, False)
 
 
 def test_replaced_rows_are_neither_found_nor_counted(tmp_path):
@@ -218,24 +270,26 @@ def test_replaced_rows_are_neither_found_nor_counted(tmp_path):
 
 
 @pytest.mark.parametrize("containers", [1, 3, 5])
-def test_hidden_rows_are_dropped_in_every_form_of_a_bitmap(containers):
+@pytest.mark.parametrize("step", [97, 1_999])
+def test_hidden_rows_are_dropped_in_every_form_of_a_bitmap(containers, step):
     rng, size = random.Random(containers), containers * 65_536 - 9
-    chunk = MemtableChunk(0, pa.table({"_birth": np.arange(size), "int:k": np.arange(size) % 97}))
+    chunk = MemtableChunk(0, pa.table({"_birth": np.arange(size), "int:k": np.arange(size) % step}))
     facts = page_loops.integers([chunk.number, id(chunk.described), size, 1, 0]).tobytes()
     plan = search.SearchPlan([Comparison("int:k", "=", (0,))], None, counts=False)
     for _ in range(volume.cases(40)):
-        hidden = BitMap()
+        hidden, other = BitMap(), BitMap(rng.sample(range(size), rng.choice([0, 500])))
         for first in range(0, size, 65_536):
             rows, begin = range(first, min(first + 65_536, size)), rng.randrange(60_000)
             forms = [(), rng.sample(rows, 3_000), rng.sample(rows, 9_000), rows[begin:], rows[:970]]
             hidden.update(rng.choice(forms))
         if rng.random() < 0.7:
             hidden.run_optimize()
-        visible, value = SelectedRows(chunk, None, DeadRows(hidden)), rng.randrange(97)
+        value, layers = rng.randrange(step), [hidden.serialize(), other.serialize()]
+        at = Mock(derived={}, hidden_in=Mock(return_value=rng.sample(layers, 2)))
         with search.Search(plan, [(value,)], None, Cancellation()) as run:
-            run.add(Parts([chunk], facts, None), 0, lambda _, own=visible: own, {})
+            run.add(Parts([chunk], facts, None), 0, at)
             assert run.positions().tolist() == [
-                row for row in range(value, size, 97) if row not in hidden
+                row for row in range(value, size, step) if row not in hidden and row not in other
             ]
 
 
@@ -270,7 +324,11 @@ def test_the_search_and_the_fetch_stay_inside_malformed_blocks(asked, monkeypatc
     monkeypatch.setitem(FIELDS, "tags", frozenset({"list<string>"}))
     for _ in range(volume.cases(80)):
         columns = ", ".join(rng.sample(["word", "kind", "big", "f", "flag", "tags", "_doc"], 2))
-        fragment = fragment_of(f"select {columns} from c where {rng.choice(conditions)} limit 2")
+        rest = f"from c where {rng.choice(conditions)}"
+        groups = f"select word, few, sum(big), max(f) from c where n > {rng.randrange(ROWS)}"
+        fragment = fragment_of(
+            rng.choice([f"select {columns} {rest} limit 2", f"{groups} group by all"])
+        )
         views, tools = {0: asked.shard.view}, asked.tools
         prepared = tools.prepared.get(fragment, [views[0].schema], False, 0)
         lookup = Lookup(prepared, hands_over=False)
@@ -299,7 +357,7 @@ SIX = {
     "select count(*) from c where few = {0}": 90,
     "select n, kind, f from c where few = {0} order by n desc limit 20": 95,
     "select n, word from c where few = {0} and kind = 'k1' order by n desc limit 10": 115,
-    "select kind, count(*), sum(n) from c where few = {0} and n >= 500 group by 1": 490,
+    "select kind, count(*), sum(n) from c where few = {0} and n >= 500 group by 1": 130,
     "select n, word from c where big = {0}": 90,
 }
 """Selective queries, each with the Python calls that it may make on a leaf."""
