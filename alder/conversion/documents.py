@@ -4,9 +4,10 @@ A document given as str or bytes is sent unchanged, and the server validates it.
 dataclasses are serialized as JSON (:mod:`alder.conversion.json_values`).
 """
 
+from bisect import bisect
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import chain
+from itertools import accumulate, chain
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -28,6 +29,7 @@ MESSAGE_RECORDS_MAX: Final = 10_000
 SMALL_BYTES_MAX: Final = 64 << 10
 """Up to this size, the fixed costs of an append exceed those of its documents."""
 _ANY_PARTITION: Final = -1
+_FEW: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,8 +106,12 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
     If a document can't be serialized, raises ProgrammingError or DataError with the document's
     index.
     """
-    if type(documents) is list:  # The tests below cost more than one document.
-        yield from _batches_of_documents(documents)
+    if type(documents) is list or type(documents) is tuple:  # The tests below cost more.
+        are_lines = len(documents) > _FEW and {*map(type, documents)} == {bytes}
+        if are_lines and max(map(len, documents)) <= MESSAGE_BYTES_MAX:
+            yield from _batches_of_lines(documents)
+        else:
+            yield from _batches_of_documents(documents)
         return
     if isinstance(documents, Texts):
         yield from batches_of_rows(documents.values, None)
@@ -122,6 +128,17 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
             "append() needs an iterable of documents; put a single one into a list"
         )
     yield from _batches_of_documents(documents)
+
+
+def _batches_of_lines(lines: Sequence[bytes]) -> Iterator[Batch]:
+    """Divides JSON texts, of which each fits into a message, without a loop over them."""
+    starts, begin = [*accumulate(map(len, lines), initial=0)], 0
+    while begin < len(lines):
+        end = bisect(starts, starts[begin] + MESSAGE_BYTES_MAX) - 1
+        end = min(end, begin + MESSAGE_RECORDS_MAX)
+        count = end - begin
+        yield Batch([*lines[begin:end]], [0] * count, [None] * count, starts[end] - starts[begin])
+        begin = end
 
 
 def _batches_of_documents(documents: Iterable[Document]) -> Iterator[Batch]:

@@ -40,6 +40,7 @@ _BLANKS: Final = r"[ \t\n\r\f\v]*"
 _NUMERAL: Final = rf"^{_BLANKS}[+-]?([0-9]+([.][0-9]*)?|[.][0-9]+)([eE][+-]?[0-9]+)?{_BLANKS}$"
 _PLAIN_INTEGER: Final = r"^(0|-?[1-9][0-9]*)$"
 _UUID: Final = r"^\{?(-*[0-9a-fA-F]){32}-*\}?$"
+_UUID_DIGITS: Final = 32
 _UUID_MARKS: Final = r"[-{}]"
 _NESTED: Final = r'^\s*(\{\s*["}]|\[)'
 _IS_NUMERAL, _IS_UUID = re.compile(_NUMERAL).match, re.compile(_UUID).fullmatch
@@ -75,7 +76,8 @@ def normal_forms(texts: pa.Array) -> pa.Array:
     """:func:`normal_form` of each string. Usual values need no Python call."""
     if len(texts) <= _FEW:
         return pa.array(map(normal_form, texts.to_pylist()), pa.string())
-    if (is_uuid := pc.match_substring_regex(texts, _UUID)).true_count:
+    is_long = (pc.max(pc.binary_length(texts)).as_py() or 0) >= _UUID_DIGITS
+    if is_long and (is_uuid := pc.match_substring_regex(texts, _UUID)).true_count:
         bare = texts.filter(is_uuid)
         for mark in "-{}":
             bare = pc.replace_substring(bare, mark, "")

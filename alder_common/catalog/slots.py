@@ -27,7 +27,7 @@ def slot_of_key(key: bytes) -> int:
 
 def slots_of_keys(keys: Iterable[bytes]) -> NDArray[np.int32]:
     """The slots of many keys: int32, one per key."""
-    return np.fromiter((zlib.crc32(key) % SLOTS for key in keys), dtype=np.int32)
+    return (np.fromiter(map(zlib.crc32, keys), np.int64) % SLOTS).astype(np.int32)
 
 
 def slots_of_offsets(source: str, partition: int, offsets: NDArray[np.int64]) -> NDArray[np.int32]:

@@ -98,6 +98,8 @@ class Maintenance:
                 self._workers.end_merging()
             if self._sealed and self._clock() - self._gave_back_s >= GIVE_BACK_S:
                 self._sealed, self._gave_back_s = False, self._clock()
+                if not self._seals:
+                    self._workers.give_back_memory()
                 await loop.run_in_executor(self._threads, give_back_memory)
             if self._clock() - self._reopened_s >= self._settings.retry_s:
                 self._reopened_s = self._clock()

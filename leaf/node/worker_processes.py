@@ -26,6 +26,7 @@ from pathlib import Path
 from alder.catalog.index_settings import IndexSetting
 from alder.common_errors import unavailable
 from alder.errors import AlderError
+from alder_common.processes.memory_allocator import give_back_memory
 from alder_common.tasks.lanes import stopped
 from leaf.node.worker_pools import low_priority_pool, merge_pool, seal_pool
 from leaf.segment.builder import SealedSegment, seal
@@ -51,6 +52,12 @@ class WorkerProcesses:
         """Starts a seal worker without waiting for it."""
         if self._given_executor is None:
             self._seal_pool().submit(_do_nothing)
+
+    def give_back_memory(self) -> None:
+        """Asks an idle seal worker to release what its last seals have left in its heap."""
+        if self._own_pool is not None:
+            with suppress(BrokenExecutor):  # The next seal replaces the pool.
+                self._own_pool.submit(give_back_memory)
 
     async def seal(
         self,

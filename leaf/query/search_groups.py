@@ -70,7 +70,7 @@ class SearchGroups:
         self._keys = [self._add_key(key.value, fragment.time_zone) for key in wanted.keys]
         self._calls = [*map(self._add_call, wanted.aggregates)]
         self.has_strings: Final = any(key.kind == pa.string() for key in self._keys)
-        names = [entry.name for entry in (*wanted.keys, *wanted.aggregates)]
+        names = [key.name for key in wanted.keys] + [call.name for call in wanted.aggregates]
         kinds = [key.kind for key in self._keys] + [call.state.kind for call in self._calls]
         self._schema = pa.schema(zip(names, kinds, strict=True))
         top, self._ordering = wanted.top, None

@@ -217,8 +217,8 @@ def parse_rows(
     if changes is not None and NUMBERS not in names:
         numbers[pc.is_in(changes, pa.array([TRUNCATE])).to_numpy(zero_copy_only=False)] = UNNUMBERED
     templates = table[TEMPLATE_HASHES] if TEMPLATE_HASHES in names else None
-    if templates is not None and (keyed or templates.type != pa.int64()):
-        raise _refused(f"{TEMPLATE_HASHES} must be int64, in a collection without a key")
+    if templates is not None and templates.type != pa.int64():
+        raise _refused(f"{TEMPLATE_HASHES} must be int64")
     ranks = _checked_ranks(table, push, keyed) if FILE_RANK in names else None
     others = {*required, NUMBERS, CHANGE, DECLARED_TYPES, TEMPLATE_HASHES, FILE_RANK}
     stored = (name for name in names if name not in others)

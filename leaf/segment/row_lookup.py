@@ -1,7 +1,7 @@
 """Finds the rows of a segment that have given row ids."""
 
 from itertools import islice
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 
@@ -14,6 +14,8 @@ from leaf.rows.tombstones import is_member
 from leaf.segment.reader import Rows, Segment
 
 _HASHED_IDS_MAX: Final = 1 << 10
+_BY_ID_KEY: Final = b"by id"
+_BY_ID_ROW_BYTES: Final = 12
 _ZONES_FEW: Final = 16
 """If the wanted row ids span more zones than this, the whole row id column is read."""
 
@@ -27,6 +29,16 @@ def rows_with_ids(segment: Segment, row_ids: RowIds) -> RowSet:
         return no_rows()
     find = _in_any_order if segment.is_clustered else _in_id_order
     return of_numbers(find(segment, row_ids).astype(np.uint32))
+
+
+def expect_searches(segment: Segment) -> None:
+    """Caches the rows of a clustered segment in the order of their ids, if there is free space."""
+    size_bytes, blocks = segment.rows * _BY_ID_ROW_BYTES, segment.blocks
+    has_space = segment.is_clustered and 2 * size_bytes < blocks.free_cache_bytes
+    if has_space and blocks.peek_cached(_BY_ID_KEY) is None:
+        row_ids = np.asarray(segment.uncached("_birth"))
+        rows = row_ids.argsort().astype(np.uint32)
+        blocks.keep(_BY_ID_KEY, (row_ids[rows], rows), size_bytes)
 
 
 def _in_id_order(segment: Segment, row_ids: RowIds) -> Rows:
@@ -49,6 +61,9 @@ def _in_id_order(segment: Segment, row_ids: RowIds) -> Rows:
 
 def _in_any_order(segment: Segment, row_ids: RowIds) -> Rows:
     """Finds few rows by a hash index, unless that would have to wait for object storage."""
+    if (by_id := segment.blocks.peek_cached(_BY_ID_KEY)) is not None:
+        ascending, rows = cast("tuple[RowIds, Rows]", by_id)
+        return np.sort(rows[_places_in(ascending, row_ids)])
     is_indexed = segment.has_index("_birth", Index.HASHES) and not segment.blocks.location
     if len(row_ids) > _HASHED_IDS_MAX or not is_indexed:
         return np.flatnonzero(is_member(segment.row_ids(), row_ids))

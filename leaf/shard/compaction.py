@@ -30,6 +30,7 @@ from leaf.shard.expiry import ExpiryTracker, are_obsolete, oldest_cut, rows_drop
 from leaf.shard.merge_choice import MergeState, next_merge, splits
 from leaf.shard.merge_failures import MergeFailures
 from leaf.shard.state import ReplicaState
+from leaf.shard.store_writer import StoreWriter
 from leaf.shard.tombstone_changes import TombstoneChange, archived, without
 from leaf.snapshot.view import ShardView
 
@@ -38,6 +39,8 @@ _ROWS_PER_RECENT: Final = 512
 _SEGMENTS_FEW: Final = 100
 _AT_REST_DIVISOR: Final = 64
 """An idle shard archives its tombstones at 1/N of the usual number."""
+_DEFERRED_FACTOR: Final = 8
+"""Archiving has to write the deferred pushes first, so a bulk load does it this much less often."""
 
 
 class Compaction:
@@ -46,6 +49,7 @@ class Compaction:
     def __init__(
         self,
         replica: ReplicaState,
+        writer: StoreWriter,
         name: str,
         collection: CollectionSettings,
         settings: LeafSettings,
@@ -58,6 +62,7 @@ class Compaction:
         a bulk load. They affect only the timing of merges.
         """
         self._replica = replica
+        self._writer = writer
         self._name = name
         self._collection = collection
         self._settings = settings
@@ -150,12 +155,16 @@ class Compaction:
         """Archiving may rewrite the bitmap of every segment, so large shards do it less often."""
         rows = view.rows_stored - self._replica.manifest.dead_rows
         count = max(self._settings.archive_tombstones, rows // _ROWS_PER_RECENT)
+        if self._writer.deferred:
+            return count * _DEFERRED_FACTOR
         return max(1, count // _AT_REST_DIVISOR) if self._is_at_rest() else count
 
     def _commit(self, gone: set[int], change: TombstoneChange | None, replaced: int) -> None:
         """Drops segments, and changes the tombstones unless something else has changed them."""
         replica = self._replica
         with replica.lock:
+            if change:  # An archived tombstone must not outlive the row that caused it.
+                self._writer.write_all()
             view, batch = replica.view, replica.store.batch()
             manifest, tombstones = replica.manifest, view.tombstones
             is_unchanged = replaced == replica.tombstones_replaced

@@ -9,18 +9,26 @@ too, because positions and blocks must reach the store in order.
 When a load ends, its last rows are sealed soon afterwards. If there are too few rows for a segment,
 they are written as live tail blocks instead.
 
-Writes are deferred only in collections whose rows are never deleted and never expire.
+The key map entries and the tombstones of upserts wait too, and reach the store in the same commit
+as their rows. Until then, key lookups read them here. A key that changes several times is written
+once.
+
+Writes are not deferred in a collection with retention or a limited history, because merges drop its
+rows according to the newest snapshot. Neither are those of documents that build on earlier ones.
 
 Invariant: the store holds exactly the state after some prefix of the pushes (I1, I2).
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import compress
+from operator import not_
 from typing import Final
 
 from alder.conversion.arrow_ipc import exceeds
-from alder_common.store.rocksdb import Batch
+from alder_common.store.rocksdb import Batch, Store
+from leaf.format import keyspace
 from leaf.shard.write_set import PushWrite
 
 DEFERRED_BYTES_MIN: Final = 1 << 20
@@ -47,6 +55,8 @@ class DeferredWrites:
         self._clock = clock
         self._writes: deque[_Deferred] = deque()
         self._since_s: float | None = None
+        self._keys: dict[bytes, bytes] = {}
+        """The newest key map entry of each key in these pushes."""
 
     def __bool__(self) -> bool:
         return bool(self._writes)
@@ -72,7 +82,17 @@ class DeferredWrites:
     def add(self, write: PushWrite) -> None:
         """Appends a push to the queue of deferred pushes."""
         self._writes.append(_Deferred(write, _is_large(write), self._clock()))
+        self._keys.update(write.keys)
         self._note_oldest_large()
+
+    def key_entries(self, store: Store, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Reads the key map as it will be after these pushes. Raises the errors of the store."""
+        if not self._keys:
+            return store.get_many(keyspace.KEYS, keys)
+        entries = [*map(self._keys.get, keys)]
+        unknown = [*compress(keys, map(not_, entries))]
+        stored = iter(store.get_many(keyspace.KEYS, unknown))
+        return [entry or next(stored) for entry in entries]
 
     def put_first(self, batch: Batch) -> None:
         """Adds the oldest deferred push to a batch. Call :meth:`drop_first` after the commit."""
@@ -81,6 +101,8 @@ class DeferredWrites:
     def drop_first(self) -> None:
         """Removes the oldest deferred push."""
         self._writes.popleft()
+        if not self._writes:
+            self._keys = {}
         self._note_oldest_large()
 
     def put_sealed(self, batch: Batch, to_block: int) -> None:
@@ -89,14 +111,20 @@ class DeferredWrites:
         This covers the pushes whose live tail block number is below ``to_block``. Call
         :meth:`drop_sealed` after the commit.
         """
+        keys: dict[bytes, bytes] = {}
         for deferred in self._writes:
             if deferred.write.number < to_block:
-                deferred.write.put_without_rows(batch)
+                deferred.write.put_metadata(batch)
+                keys.update(deferred.write.keys)
+        batch.put_all(keyspace.KEYS, keys)
 
     def drop_sealed(self, to_block: int) -> None:
         """Removes the deferred pushes whose live tail block number is below ``to_block``."""
         while self._writes and self._writes[0].write.number < to_block:
             self._writes.popleft()
+        self._keys = {}
+        for deferred in self._writes:
+            self._keys.update(deferred.write.keys)
         self._note_oldest_large()
 
     def _note_oldest_large(self) -> None:

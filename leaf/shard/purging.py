@@ -76,6 +76,8 @@ class Purging:
 
     def _erase_keys_without_rows(self, records: RecordSet) -> Iterator[bool]:
         """If no erased version of a key is a stored row, only the whole key map shows the key."""
+        with self.replica.lock:
+            self.write_out()  # The stored key map must be as new as the tombstones.
         store, begin = self.replica.store, b""
         erased = RecordRows(self.replica.view.streams, records)
         successors = self._latest_after(erased)

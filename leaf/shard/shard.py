@@ -104,7 +104,7 @@ class Shard:
         self.baseline: Final = recovered.baseline
         view = recovered.view(self._collection, self._acceptance)
         self._replica = ReplicaState(store, segments, recovered.manifest, view)
-        self._writer = StoreWriter(self._replica, recovered.streams, keyed, clock)
+        self._writer = StoreWriter(self._replica, recovered.streams, documents is None, clock)
         self.completeness = Completeness(self._replica, recovered.rebuild_to)
         self.digests = DigestHistory(self._replica, clock)
         self._patches: Patches | UnsentValues | None = None
@@ -123,6 +123,7 @@ class Shard:
         tail = self._tail
         self.compaction = Compaction(
             self._replica,
+            self._writer,
             self._name,
             self._collection,
             settings,
@@ -468,6 +469,8 @@ class Shard:
             lookup = self._lookup if self.keyed else None
             write_set = write_set_of(view, record, push, rows, quarantined, overflow, lookup, made)
             if self._collection.envelope or self._collection.version_path:
+                if truncations:  # They read the whole key map from the store.
+                    self._writer.write_all()
                 records, store = self._writer.records, self._replica.store
                 write_set = with_truncations(write_set, rows, truncations, records, view, store)
             pending = self._pending
@@ -476,7 +479,9 @@ class Shard:
             write_set = self._tail.mapped(write_set)
             self._writer.write(write_set)
             self._pending = pending
-            record, view = write_set.record, locate_tombstones(self._with_rows(write_set))
+            record, view = write_set.record, self._with_rows(write_set)
+            if not write_set.file:  # In a bulk load, each seal does it for all its pushes.
+                view = locate_tombstones(view)
         self._writer.set_record(stream, record)
         self.digests.note_push(push, view.counters.digest)
         self._acceptance, self._replica.view = state, view
@@ -501,4 +506,4 @@ class Shard:
         return self._tail.with_rows(self.view, write_set, self.sealing.planned_to_block)
 
     def _lookup(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        return self._replica.store.get_many(keyspace.KEYS, keys)
+        return self._writer.deferred.key_entries(self._replica.store, keys)

@@ -28,7 +28,7 @@ class StoreWriter:
         self,
         replica: ReplicaState,
         records: Sequence[StreamRecord],
-        keyed: bool,
+        may_defer: bool,
         clock: Callable[[], float],
     ) -> None:
         """The list ``records`` describes how far the shard has read each source partition.
@@ -42,7 +42,7 @@ class StoreWriter:
         """The shard's number for each source partition, which is its index in ``records``."""
         self.deferred: Final = DeferredWrites(clock)
         self._replica = replica
-        self._keyed = keyed
+        self._may_defer = may_defer
         self._moved: set[int] = set()
 
     def stream_after(self, push: PushHeader, ordinal_bits: int) -> tuple[int, StreamRecord]:
@@ -82,10 +82,8 @@ class StoreWriter:
         """
         before = self._replica.view
         write = write_set.write(before)
-        # Where rows can be deleted, a deletion must not reach the store before the deleted row.
-        rows_stay = not self._keyed and not write_set.view.log_time.step_us
-        rows_stay = rows_stay and not (write_set.tombstones or write_set.pending)
-        if rows_stay and not self._replica.failing and self.deferred.defers(write):
+        may_defer = self._may_defer and not (write_set.view.log_time.step_us or write_set.pending)
+        if may_defer and not self._replica.failing and self.deferred.defers(write):
             self.deferred.add(write)
             return
         self._write_deferred()

@@ -32,11 +32,11 @@ Lookup = Callable[[Sequence[bytes]], list[bytes | None]]
 
 @dataclass(frozen=True, slots=True)
 class PushWrite:
-    """The changes that a push makes to a shard, except for those that concern primary keys.
+    """The changes of a push whose write can be deferred (:mod:`leaf.shard.deferred_writes`).
 
     The changes consist of the live tail block and its number, the partition's new progress record,
-    the counters, any new schema, and quarantined records. The key map, tombstones and patched
-    documents are not included.
+    the counters, any new schema, quarantined records, entries of the key map and tombstones.
+    Patched documents and pending deletions are not included.
     """
 
     number: int
@@ -45,14 +45,20 @@ class PushWrite:
     counters: Counters
     schema: Schema | None
     quarantined: pa.Table
+    keys: Mapping[bytes, bytes]
+    tombstones: TombstoneBlock | None
 
     def put(self, batch: Batch) -> None:
-        """Adds the block of rows and all metadata of the push to a batch."""
+        """Adds all changes to a batch."""
         batch.put(keyspace.TAIL, keyspace.number_key(self.number), self.block.encode())
-        self.put_without_rows(batch)
+        batch.put_all(keyspace.KEYS, self.keys)
+        self.put_metadata(batch)
 
-    def put_without_rows(self, batch: Batch) -> None:
-        """Adds the metadata of the push to a batch, without the block of rows."""
+    def put_metadata(self, batch: Batch) -> None:
+        """Adds the changes to a batch, except for the block of rows and the key map."""
+        if self.tombstones is not None:
+            key = keyspace.tombstone_key(self.counters.tombstone_next - 1)
+            batch.put(keyspace.META, key, keyspace.encode_tombstones(self.tombstones))
         stream = self.block.stream
         batch.put(keyspace.META, keyspace.stream_key(stream), keyspace.encode_stream(self.record))
         batch.put(keyspace.META, keyspace.COUNTERS_KEY, keyspace.encode_counters(self.counters))
@@ -98,13 +104,21 @@ class WriteSet:
         return replace(self, view=view, tombstones=block)
 
     def write(self, before: ShardView) -> PushWrite:
-        """Returns the changes that do not concern primary keys.
-
-        ``before`` is the shard's snapshot before the push.
-        """
+        """The changes that can be deferred. ``before`` is the snapshot before the push."""
         number, counters = before.counters.block_next, self.view.counters
         schema = None if self.view.schema is before.schema else self.view.schema
-        return PushWrite(number, self.block, self.record, counters, schema, self.quarantined)
+        deletes = counters.tombstone_next != before.counters.tombstone_next
+        tombstones = self.tombstones if deletes else None
+        return PushWrite(
+            number,
+            self.block,
+            self.record,
+            counters,
+            schema,
+            self.quarantined,
+            self.keys,
+            tombstones,
+        )
 
     def put(self, batch: Batch, before: ShardView) -> None:
         """Adds all changes of the push to a batch.
@@ -112,20 +126,12 @@ class WriteSet:
         Unwritten positions of other partitions are not added.
         """
         self.write(before).put(batch)
-        batch.put_all(keyspace.KEYS, self.keys)
         batch.put_all(keyspace.LIVING, self.living)
         for key, value in self.pending.items():
             if value is None:
                 batch.delete(keyspace.META, key)
             else:
                 batch.put(keyspace.META, key, value)
-        number = before.counters.tombstone_next
-        if self.view.counters.tombstone_next != number and self.tombstones is not None:
-            batch.put(
-                keyspace.META,
-                keyspace.tombstone_key(number),
-                keyspace.encode_tombstones(self.tombstones),
-            )
 
 
 def write_set_of(
@@ -152,7 +158,7 @@ def write_set_of(
         refused = pa.concat_tables([quarantined, made.refused])
         overflow = overflow or made.overflow
         write_set = write_set_of(view, record, push, made.rows, refused, overflow, lookup)
-        return replace(write_set, living=made.living)
+        return replace(write_set, living=made.living, templates=None)
     if parsed is None:
         counters = replace(
             view.counters,
@@ -181,10 +187,12 @@ def _of_rows(
     if log_time is not view.log_time:
         log_time = replace(log_time, has_keys=lookup is not None)
         record = replace(record, step_starts=log_time.streams[stream])
-    resolution = None
+    resolution, templates = None, parsed.templates
     if lookup is not None:
         resolution, record = _resolved(view, record, table, parsed, lookup)
-        table = table.filter(pa.array(~is_deletion(table)))
+        if table.column("_doc").null_count:
+            is_row = pa.array(~is_deletion(table))
+            table, templates = table.filter(is_row), templates and templates.filter(is_row)
     tombstones = view.tombstones.added(resolution.tombstones) if resolution else view.tombstones
     deletes = tombstones is not view.tombstones
     after = replace(
@@ -198,11 +206,10 @@ def _of_rows(
         log_time=log_time,
     )
     block = TailBlock(stream, push.from_offset, push.to_offset, table)
+    write_set = WriteSet(stream, record, after, block, quarantined, templates=templates)
     if resolution is None:
-        return WriteSet(stream, record, after, block, quarantined, templates=parsed.templates)
-    return WriteSet(
-        stream, record, after, block, quarantined, resolution.tombstones, resolution.keys
-    )
+        return write_set
+    return replace(write_set, tombstones=resolution.tombstones, keys=resolution.keys)
 
 
 def with_row_ids(stream: int, parsed: PushedRows) -> pa.Table:

@@ -1,7 +1,7 @@
 """Finds the rows that recent tombstones delete, as positions in each segment and tail chunk.
 
-The writer does this once for each commit, and query processes get the bitmaps with the snapshot. A
-push costs only as much as it has tombstones, because they are added to the earlier bitmaps.
+The writer does this once for each commit, except for the pushes of a bulk load. Query processes get
+the bitmaps with the snapshot. A push only adds its own tombstones to the earlier bitmaps.
 
 A part gets no bitmap if that would need object storage, or if it can't be read. A query then finds
 its dead rows itself, as it does for an earlier cut (:mod:`leaf.snapshot.visibility`).
@@ -19,8 +19,10 @@ from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import DeletedRows, TombstoneBlock
 from leaf.segment.dead_rows import NO_ROWS, bitmap_of, bitmap_of_ids
 from leaf.segment.reader import Segment
+from leaf.segment.row_lookup import expect_searches
 from leaf.segment.segment_list import Segments
 from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.selection import parts_with
 from leaf.snapshot.view import ShardView
 
 
@@ -35,13 +37,14 @@ def locate_tombstones(view: ShardView) -> ShardView:
     if not tombstones.recent:
         return view
     earlier, local = tombstones.located, _local_segments(segments)
-    parts = {**local, **{chunk.identity: chunk for chunk in view.tail}}
+    parts = local.copy()
+    parts.update((chunk.identity, chunk) for chunk in view.tail)
     if not tombstones.unlocated and earlier.keys() == parts.keys():
         return view
     located = {name: earlier[name] for name in earlier.keys() & parts.keys()}
     if tombstones.unlocated:
         row_ids = _deleted_rows(tombstones.unlocated)
-        for part in (*segments.chosen(segments.may_have(row_ids)), *view.tail):
+        for part in parts_with(view, row_ids):
             if (known := located.pop(name := name_of(part), None)) is not None:
                 with suppress(AlderError):
                     added = _find_rows(part, row_ids)
@@ -73,6 +76,8 @@ def _deleted_rows(
 
 def _find_rows(part: Segment | MemtableChunk, row_ids: RowIds) -> FrozenBitMap:
     if isinstance(part, Segment):
+        if len(row_ids):
+            expect_searches(part)
         return bitmap_of_ids(part, row_ids)
     rows = part.rows_with_ids(row_ids)
     return bitmap_of(rows) if len(rows) else NO_ROWS

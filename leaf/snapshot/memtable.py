@@ -193,8 +193,8 @@ class MemtableChunk:
         if begin == end:
             return np.empty(0, dtype=np.int64)
         if self._is_ascending:
-            places = self._row_ids.searchsorted(row_ids[begin:end])
-            return places[self._row_ids[places] == row_ids[begin:end]]
+            places: NDArray[np.int64] = self._row_ids.searchsorted(row_ids[begin:end])
+            return places.compress(self._row_ids[places] == row_ids[begin:end])
         if end - begin == 1:
             return np.flatnonzero(self._row_ids == row_ids[begin])
         return np.flatnonzero(is_member(self._row_ids, row_ids[begin:end]))

@@ -256,7 +256,7 @@ class RowBuilder:
         if isinstance(raw.records, pa.Table):
             return self._decode_typed(raw.records)
         spec = self._spec
-        is_plain = not spec.key_path and raw.types is None
+        is_plain = not (spec.merge or spec.envelope) and raw.types is None
         decoded = self._decoder.decode(
             raw.records,
             repairs=True,

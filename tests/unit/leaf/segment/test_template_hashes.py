@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 import volume
 
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, CollectionSettings
 from alder_common.records.template_hashes import TEMPLATE_HASHES
 from alder_common.store.rocksdb import Store
 from bench.generators import json_kinds
@@ -100,8 +100,10 @@ def test_seeded_documents_are_returned_exactly(tmp_path):
 def test_only_rows_that_reach_a_seal_unchanged_have_hashes():
     documents = [b'{"id":1,"day":"2024-02-29"}'] * 300
     assert TEMPLATE_HASHES in table_of(documents).column_names
+    assert TEMPLATE_HASHES in table_of(documents, key_path="id").column_names
     types = pa.repeat('{"day":"date"}', 300)
-    for changes in {"key_path": "id"}, {"types": types}:
+    patches = {"key_path": "id", "settings": CollectionSettings(merge=True)}
+    for changes in patches, {"types": types}:
         assert TEMPLATE_HASHES not in table_of(documents, **changes).column_names
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from leaf_model import content, quarantine_bytes, rows_bytes
 from shard_model import documents, put, seal_now
 
@@ -39,17 +40,17 @@ class Clock:
         return self.now_s
 
 
-def shard_at(path: Path, clock: Clock | None = None, **settings: int) -> Shard:
+def shard_at(path: Path, clock: Clock | None = None, keyed: bool = False, **settings: int) -> Shard:
     cache = PageCache(1 << 20)
-    return Shard(path, 1, False, LeafSettings(**settings), cache, clock=clock or Clock())
+    return Shard(path, 1, keyed, LeafSettings(**settings), cache, clock=clock or Clock())
 
 
-def after_crash(path: Path) -> Shard:
+def after_crash(path: Path, keyed: bool = False) -> Shard:
     """Opens the shard as it would be recovered if its process crashed now."""
     copy = path.with_name("crashed")
     shutil.rmtree(copy, ignore_errors=True)
     shutil.copytree(path, copy)
-    return shard_at(copy)
+    return shard_at(copy, keyed=keyed)
 
 
 def test_deferred_rows_are_visible_and_reach_the_store_with_their_seal(tmp_path: Path) -> None:
@@ -236,6 +237,52 @@ def test_a_crash_at_any_moment_leaves_a_prefix(tmp_path: Path, seed: int, seal_r
     whole = shard_at(tmp_path / "live")
     assert {(row[0], row[1]) for row in content(whole.view)} == set(model)
     whole.close()
+
+
+@pytest.mark.parametrize("seed", range(volume.cases(12)))
+def test_upserts_that_are_sent_again_after_a_crash_give_the_same_shard(tmp_path, seed) -> None:
+    chance, clock, pushes, plans = random.Random(seed), Clock(), [], []
+    live, newest, losses = shard_at(tmp_path / "live", clock, keyed=True, seal_rows=8), {}, 0
+
+    def state(shard):
+        view, entries = shard.all_key_entries()
+        tombstones = zip(*view.tombstones.whole().columns, strict=True)
+        return content(view), [*entries], sorted(tombstones), view.counters.digest
+
+    for _ in range(40):
+        step = chance.random()
+        if step < 0.55:
+            begin = pushes[-1][2] if pushes else 0
+            rows = documents(begin, end := begin + chance.randrange(1, 9))
+            rows = {offset: row if chance.random() < 0.9 else None for offset, row in rows.items()}
+            keys = {offset: f"k{chance.randrange(25)}" for offset in rows}
+            pushes.append((rows, begin, end, keys))
+            put(live, rows, begin, end, keys=keys)
+            newest |= {keys[offset]: row and offset for offset, row in rows.items()}
+            assert {row[1] for row in content(live.view)} == {*newest.values()} - {None}
+        elif step < 0.7:
+            plans += filter(None, [live.sealing.begin()])
+        elif step < 0.87 and plans:
+            live.sealing.publish(plans[0], seal([chunk.table for chunk in plans[0].tail]))
+            live.sealing.end(plans.pop(0))
+        elif step < 0.95:
+            live.compaction.archive(live.view.positions)
+        else:
+            clock.now_s += 4.0
+            live.maintain()
+        if chance.random() < 0.15:
+            recovered = after_crash(tmp_path / "live", keyed=True)
+            for rows, begin, end, keys in pushes:
+                if begin >= recovered.view.positions["log", 0]:
+                    losses += put(recovered, rows, begin, end, keys=keys)[1] == end
+            assert content(recovered.view) == content(live.view)
+            if chance.random() < 0.5:  # Reading the key map writes the deferred pushes.
+                assert state(recovered) == state(live)
+            recovered.close()
+    assert losses
+    for plan in plans:
+        live.sealing.end(plan)
+    live.close()
 
 
 def check_prefix(

@@ -9,6 +9,7 @@ import pytest
 from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection, CollectionSettings
 from alder_common.catalog.slots import slot_of_key
+from alder_common.records.template_hashes import TEMPLATE_HASHES
 from leaf.rows.merge_patches import document_text
 from tailer.rows.factory import builder_of
 from tailer.rows.patched_documents import merged_documents
@@ -169,7 +170,9 @@ def test_a_repaired_document_gives_the_row_of_its_valid_form(copies: int) -> Non
     others = [b'{"k": 5, "x": 2, "s": "a"}', b'{"k": NaN,}', b'{"k": NaN}']
     rows = built(collection, *[*others, *ALMOST_JSON] * copies)
     expected = built(collection, *[*others, *map(str.encode, ALMOST_JSON.values())] * copies)
-    assert rows.table.equals(expected.table)
+    stored = [name for name in expected.table.column_names if name != TEMPLATE_HASHES]
+    assert rows.table.column_names == expected.table.column_names
+    assert rows.table.select(stored).equals(expected.table.select(stored))
     assert rows.first_seen == expected.first_seen
     assert column(rows, "_key") == ["5", "1", "2", "3", "4"] * copies
     assert len(rows.quarantine) == 2 * copies

@@ -1,0 +1,24 @@
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>alder.dev</groupId><artifactId>pinot-peer</artifactId><version>1</version>
+  <dependencyManagement><dependencies>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot</artifactId><version>0.11.0</version><type>pom</type><scope>import</scope></dependency>
+  </dependencies></dependencyManagement>
+  <dependencies>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-controller</artifactId><version>0.11.0</version></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-broker</artifactId><version>0.11.0</version></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-server</artifactId><version>0.11.0</version></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-minion</artifactId><version>0.11.0</version></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-json</artifactId><version>0.11.0</version></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-csv</artifactId><version>0.11.0</version></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-yammer</artifactId><version>0.11.0</version></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-tools</artifactId><version>0.11.0</version>
+      <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-kafka-2.0</artifactId><version>0.11.0</version>
+      <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions></dependency>
+    <dependency><groupId>org.apache.pinot</groupId><artifactId>pinot-kafka-base</artifactId><version>0.11.0</version>
+      <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions></dependency>
+    <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-clients</artifactId><version>2.8.1</version></dependency>
+    <dependency><groupId>info.picocli</groupId><artifactId>picocli</artifactId><version>4.6.1</version></dependency>
+  </dependencies>
+</project>
