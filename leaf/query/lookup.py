@@ -51,6 +51,8 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.snapshot.view import ShardView
 
 _Searched = ValueCheck | IdCheck
+_WINDOW_ROWS_MAX: Final = 1 << 18
+"""Where rows are not replaced, the kernels refresh a larger range from its edges in less time."""
 _SPARE_OBJECTS_MAX: Final = 64
 """For more candidates the operators pay, because they build only the objects within a LIMIT."""
 _SEARCHED_SEGMENTS_MAX: Final = 16
@@ -83,7 +85,10 @@ class Lookup:
         groups = SearchGroups(fragment, columns) if aggregates and not counts else None
         if not ((groups or any(map(is_equality, checks))) and (hands_over or decides)):
             raise Unsupported
-        self._rows_max = FEW_ROWS_MAX
+        self._rows_max, self._candidates_max = FEW_ROWS_MAX, ROWS_MAX
+        if groups:
+            is_window = not (columns.keyed or any(map(is_equality, checks)))
+            self._candidates_max = _WINDOW_ROWS_MAX if is_window else GROUPED_ROWS_MAX
         self._counts = [call.name for call in fragment.aggregation.aggregates] if counts else []
         self._last_step = _HANDED if hands_over else _GROUPED if groups else _FETCHED
         selection = leaf_pb2.Selection() if hands_over else fragment.selection
@@ -183,8 +188,7 @@ class Lookup:
             raise Unsupported  # Operators plan the requests, and scan on all cores.
         scope, hits = IndexScope(view.schema.fields, self.columns.keyed, view.streams), run[HITS]
         wanted, paths = pruned(segments, at.summary.filled, terms, scope)
-        rows_max = GROUPED_ROWS_MAX if self._plan.groups else ROWS_MAX
-        search.add(parts_to_search(at, wanted, self._plan.order), rows_max, at)
+        search.add(parts_to_search(at, wanted, self._plan.order), self._candidates_max, at)
         paths += [f"{BIRTHS}(_id)"] if self._is_by_id else self._plan.paths(run)
         searched = f"{Operator.SEARCH}: the most selective index has {run[loop.ESTIMATE]} rows"
         return leaf_pb2.ShardScan(

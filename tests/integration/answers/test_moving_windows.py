@@ -15,7 +15,7 @@ from aggregator.planning import preaggregation
 from alder.catalog.model import CollectionSettings
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.kernels import aggregation
-from leaf.query import operators
+from leaf.query import lookup, operators
 from leaf.query.shard_read import ShardAtCut
 from leaf.settings import LeafSettings
 from leaf.windows import cutting
@@ -158,6 +158,7 @@ def server(tmp_path_factory):
 def admin(server, monkeypatch):
     monkeypatch.setattr(cutting, "CELL_ROWS", CELL_ROWS)
     monkeypatch.setattr(preaggregation, "LARGE_ROWS", 100)
+    monkeypatch.setattr(lookup, "_WINDOW_ROWS_MAX", 0)
     monkeypatch.setattr(aggregation, "_SEPARATE_MIN", 8)
     monkeypatch.setattr(aggregation, "_RANKED_MIN", 8)
     with server.connect() as connection:

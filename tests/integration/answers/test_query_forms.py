@@ -26,9 +26,8 @@ from bench.generators import visits
 from bench.harness import form_clients
 from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
-from leaf.query import lookup
-from leaf.query.few_rows import FewRows
 from leaf.query.scan import Scan
+from leaf.query.search_groups import SearchGroups
 from leaf.segment import descriptions, member_choice
 from leaf.segment.list_pages import ListPages
 from leaf.segment.members import Members
@@ -411,7 +410,7 @@ def test_top_n_builds_only_the_objects_that_it_returns(tmp_path, monkeypatch, co
 
 
 @pytest.mark.parametrize("shards", [1, 2])
-def test_a_repeated_aggregate_is_not_searched_again_and_sees_changes(tmp_path, monkeypatch, shards):
+def test_a_repeated_aggregate_takes_one_pass_and_sees_changes(tmp_path, monkeypatch, shards):
     rows = {n: {"id": n, "u": n % 100, "n": n % 7, "odd": n % 2} for n in range(4 * SEGMENT_ROWS)}
     statements = {
         "SELECT n % 2, sum(id) FROM events WHERE u = 7 GROUP BY 1 ORDER BY 1",
@@ -425,8 +424,7 @@ def test_a_repeated_aggregate_is_not_searched_again_and_sees_changes(tmp_path, m
         duckdb.connect() as reference,
     ):
         admin.execute(f"CREATE TABLE events (id bigint) WITH (key = 'id', shards = {shards})")
-        searches = calls_of(monkeypatch, FewRows, "search")
-        monkeypatch.setattr(lookup, "_GROUPED_ROWS_MAX", -1)  # As if the rows were many.
+        passes = calls_of(monkeypatch, SearchGroups, "table")
 
         def append_and_compare(changed):
             rows.update({row["id"]: row for row in changed})
@@ -434,12 +432,11 @@ def test_a_repeated_aggregate_is_not_searched_again_and_sees_changes(tmp_path, m
             admin.execute("SELECT count(*) FROM events", min_positions=token).fetchall()
             eventually(lambda: max(tail_rows(admin)) < SEGMENT_ROWS, "sealed segments")
             reference.register("events", pa.Table.from_pylist([*rows.values()]))
-            searches.clear()
+            passes.clear()
             for sql in [*statements] * 3:
                 assert admin.execute(sql).fetchall() == reference.execute(sql).fetchall(), sql
+            assert len(passes) == 3 * (len(statements) - 1)  # `n % 2` needs DuckDB.
 
         append_and_compare([*rows.values()])
-        assert len(searches) == 2 * len(statements) - 1  # A lookup serves one first run.
         append_and_compare([{"id": 10_000 + n, "u": 7, "n": n} for n in range(5)])
-        assert not searches
         append_and_compare([{"id": 107, "u": 8, "n": 5}, {"id": 8, "u": 7, "n": 6, "odd": 0}])
