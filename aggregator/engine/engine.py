@@ -51,6 +51,8 @@ The copies are dropped if the query needs that memory.
 _ROWS: Final = "rows"
 """The name of the table that fragments read."""
 _OURS: Final = re.compile(r'"?__t_*\d+"?\.')
+_OUTER_JOIN: Final = re.compile(r"\b(LEFT|RIGHT)\s+(OUTER\s+)?JOIN\b", re.IGNORECASE)
+_TOTAL: Final = re.compile(r"\b(sum|avg|mean)\b", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +237,8 @@ def run(
     converted, such as VARIANT to JSON. ``small`` is the same statement, if it has few rows.
     Raises AlderError.
     """
-    inputs = _without_copies_beside_streams(inputs)
+    if not _may_read_copies(sql, inputs):
+        inputs = [_without_copies(entry) for entry in inputs]
     to_copy = [(part, one.rows) for entry in inputs for one in entry.pending for part in one.fixed]
     while True:
         retry = None
@@ -258,19 +261,22 @@ def run(
         session = retry
 
 
-def _without_copies_beside_streams(inputs: Sequence[Input]) -> Sequence[Input]:
-    """Makes a statement with a large stream read all other rows from Arrow too.
+def _may_read_copies(sql: str, inputs: Sequence[Input]) -> bool:
+    """False if DuckDB's statistics of a copy would do harm, so that all rows come from Arrow.
 
-    DuckDB turns the minima and maxima of a copy into filters on the rows that it is joined with.
-    On many rows, these cost more than the copy saves.
+    It turns minima and maxima into filters on the rows that a copy is joined with. On a large
+    stream, these cost more than the copy saves. And if they show that an outer join has no matches,
+    DuckDB 2.0 takes the join to be empty, and adds its integers in 64 bits, which wrap around.
     """
-    streams = (one.stream for entry in inputs for one in entry.pending if one.stream)
-    if all(one.rows_max <= TABLE_ROWS_MAX for one in streams):
-        return inputs
-    return [
-        replace(entry, pending=(*[replace(one, fixed=()) for one in entry.pending],))
-        for entry in inputs
-    ]
+    pending = [one for entry in inputs for one in entry.pending]
+    if any(one.stream and one.stream.rows_max > TABLE_ROWS_MAX for one in pending):
+        return False
+    text = " ".join([sql, *[one.sql for one in pending]])
+    return not (_OUTER_JOIN.search(text) and _TOTAL.search(text))
+
+
+def _without_copies(entry: Input) -> Input:
+    return replace(entry, pending=(*[replace(one, fixed=()) for one in entry.pending],))
 
 
 def build_small_statement(

@@ -141,6 +141,24 @@ def test_nothing_is_copied_for_a_join_with_a_large_stream(rows_max, copies):
     engine.close()
 
 
+@pytest.mark.parametrize("join", ["large LEFT JOIN small", "small RIGHT OUTER JOIN large"])
+@pytest.mark.parametrize(("total", "factor"), [("sum", 4000), ("avg", 1)])
+def test_a_total_does_not_wrap_around_if_an_outer_join_has_no_matches(join, total, factor):
+    def table(name, values):
+        whole = (fixed("a", name, 0, len(values)),)
+        pending = Pending(pa.table({"p0": values}), "p0 AS n", 'SELECT n FROM "rows"', whole)
+        return Input(name, (("n", "BIGINT"),), None, (pending,))
+
+    engine, value = Engine(EngineSettings()), 1 << 61
+    inputs = [table("large", [value] * 4000), table("small", [1] * 4000)]
+    sql = f"SELECT {total}(large.n) FROM {join} ON large.n % 4 = small.n"
+    with engine.session() as session:
+        for _ in range(3):
+            found = run(engine, session, f"{sql} AND small.n = 77", inputs, {})
+            assert found[0].to_pylist() == [value * factor]
+    engine.close()
+
+
 HUNGRY = "SELECT max(r) AS n FROM (SELECT row_number() OVER (ORDER BY hash(range)) AS r FROM {})"
 
 
