@@ -51,8 +51,9 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.snapshot.view import ShardView
 
 _Searched = ValueCheck | IdCheck
-_WINDOW_ROWS_MAX: Final = 1 << 18
-"""Where rows are not replaced, the kernels refresh a larger range from its edges in less time."""
+_WINDOW_ROWS_MAX: Final = GROUPED_ROWS_MAX // 4
+"""The kernels refresh a larger range from its edges in less time. With a key they must also
+subtract the replaced rows, so the limit is four times as high."""
 _SPARE_OBJECTS_MAX: Final = 64
 """For more candidates the operators pay, because they build only the objects within a LIMIT."""
 _SEARCHED_SEGMENTS_MAX: Final = 16
@@ -86,9 +87,10 @@ class Lookup:
         if not ((groups or any(map(is_equality, checks))) and (hands_over or decides)):
             raise Unsupported
         self._rows_max, self._candidates_max = FEW_ROWS_MAX, ROWS_MAX
-        if groups:
-            is_window = not (columns.keyed or any(map(is_equality, checks)))
-            self._candidates_max = _WINDOW_ROWS_MAX if is_window else GROUPED_ROWS_MAX
+        if groups and any(map(is_equality, checks)):
+            self._candidates_max = GROUPED_ROWS_MAX
+        elif groups:
+            self._candidates_max = _WINDOW_ROWS_MAX * (4 if columns.keyed else 1)
         self._counts = [call.name for call in fragment.aggregation.aggregates] if counts else []
         self._last_step = _HANDED if hands_over else _GROUPED if groups else _FETCHED
         selection = leaf_pb2.Selection() if hands_over else fragment.selection
