@@ -45,7 +45,7 @@ from alder_common.messages.log_read import parsed_read
 from alder_common.messages.piece import parsed_response
 from alder_common.messages.push import serialized
 from alder_common.rpc.append_forwarder import AppendForwarder, OpenStream
-from alder_common.rpc.reused_streams import ReusedStreams
+from alder_common.rpc.reused_streams import WRITE_FAILED, ReusedStreams
 from alder_common.rpc.uploads import Upload
 
 _PEERS: Final = {
@@ -67,8 +67,6 @@ _APPEND: Final = next(
     one for one in methods(log_pb2.DESCRIPTOR.services_by_name["Log"]) if one.name == "append"
 )
 _TIMED_OUT: Final = re.compile("timeout|timed out", re.IGNORECASE)
-_WRITE_FAILED: Final = "Internal error from Core"
-"""The text that replaces the real status if a call ends while gRPC is sending a request."""
 
 
 def catalog_client(channel: grpc.aio.Channel) -> CatalogClient:
@@ -199,7 +197,7 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
         return error
     if failure.code() is grpc.StatusCode.UNIMPLEMENTED:
         return protocol_mismatch(peer, None, "its caller")
-    if failure.details() == _WRITE_FAILED:
+    if failure.details() == WRITE_FAILED:
         return Unreachable(Reason.UNAVAILABLE, f"{peer} ended the call early; try again")
     if isinstance(error, Unreachable):
         why = _PREAMBLES.sub("", failure.details() or "")

@@ -18,6 +18,8 @@ IDLE_S: Final = 0.5
 """A stream is opened only for calls that follow each other this closely, and is closed then."""
 AGE_S_MAX: Final = 5.0
 """Streams are replaced so often, so that they move to new connections and certificates."""
+WRITE_FAILED: Final = "Internal error from Core"
+"""The text that replaces the real status if a call ends while gRPC is sending a request."""
 
 
 @dataclass(slots=True)
@@ -72,14 +74,16 @@ class ReusedStreams:
                     raise AlderError(Reason.DEADLINE, self._timed_out) from None
                 raise
             except grpc.aio.AioRpcError as error:
-                raise self._convert(error) from error
+                if error.details() != WRITE_FAILED:
+                    raise self._convert(error) from error
             finally:
                 if timer:
                     timer.cancel()
                 self._release(stream, is_complete)
             if is_answered:
                 return
-        # A node that is stopping ends its streams without a response.
+        # A node that is stopping ends its streams without a response. If a node refuses a stream
+        # during the write, gRPC loses the reason. An ordinary call gets it in both cases.
         async with aclosing(self._single(request, timeout_s)) as responses:
             async for response in responses:
                 yield response

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import asynccontextmanager
 
+import grpc.aio
 import pytest
 
 from alder.errors import AlderError, Reason, Unreachable
@@ -120,6 +121,30 @@ def test_each_request_on_a_stream_is_authenticated():
             for _ in range(2):
                 with pytest.raises(AlderError, match="revoked"):
                     await call("b")
+            assert len(leaf.tasks) == 2
+
+    asyncio.run(main())
+
+
+def test_a_refusal_during_the_write_keeps_its_reason(monkeypatch):
+    refusals = []
+
+    async def authenticate(path):
+        if refusals:
+            raise refusals[0]
+
+    async def failed_write(call, request):
+        # What gRPC does if the server's status arrives while the request is being sent.
+        call._cython_call.set_internal_error("the batch failed")
+        await call._raise_for_status()
+
+    async def main():
+        async with connected(authenticate) as (leaf, call, _):
+            monkeypatch.setattr(grpc.aio._call.StreamStreamCall, "write", failed_write)
+            assert await call("a") == "a"
+            refusals.append(AlderError(Reason.UNAUTHENTICATED, "revoked"))
+            with pytest.raises(AlderError, match="revoked"):
+                await call("b")
             assert len(leaf.tasks) == 2
 
     asyncio.run(main())
