@@ -108,7 +108,7 @@ def _apply(template: str, argument: str) -> str:
 def _of_text(target: SqlType, spellings: Spellings) -> str:
     if target.is_decimal:
         return f"CASE WHEN regexp_full_match(a0, '{NUMERAL}') THEN try_cast(a0 AS {target}) END"
-    if not (target.is_timestamp or target == sql_types.DATE):
+    if not is_time(target):
         return _OF_TEXT.get(target, f"try_cast(a0 AS {target})")
     if not text_times.has_times(spellings):
         # The column must be read even so, so that leaves check its spellings.
@@ -128,13 +128,18 @@ def certain_below(target: SqlType) -> str:
     return f"1e{sql_types.DOUBLE_DIGITS - target.scale}"
 
 
-def flags_sql(source: SqlType, target: SqlType, column: str) -> str:
-    """The aggregate that lists the flags of a stored column."""
-    converted = conversion(source, target)
+def is_time(target: SqlType) -> bool:
+    """True if the conversion of strings to this type depends on their spellings."""
+    return target.is_timestamp or target == sql_types.DATE
+
+
+def flags_sql(source: SqlType, target: SqlType, column: str, spellings: Spellings) -> str:
+    """The aggregate that lists the flags of a stored column, whose strings have ``spellings``."""
+    converted = conversion(source, target, spellings)
     tests = {MISFIT: f"a0 IS NOT NULL AND ({converted}) IS NULL"}
-    is_time = target.is_timestamp or target == sql_types.DATE
-    if is_time or (source == sql_types.VARCHAR and (target.is_exact or target.is_float)):
-        pattern = (lookalikes.TIME_LIKE if is_time else lookalikes.NUMBER_LIKE).replace("'", "''")
+    if is_time(target) or (source == sql_types.VARCHAR and (target.is_exact or target.is_float)):
+        like = lookalikes.TIME_LIKE if is_time(target) else lookalikes.NUMBER_LIKE
+        pattern = like.replace("'", "''")
         tests[LOOKALIKE] = f"{tests[MISFIT]} AND regexp_full_match(a0::VARCHAR, '{pattern}')"
     changes = (
         f"({converted}) <> a0" if result_of(target) == source else f"({converted}) IS NOT NULL"

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog import paths, sql_types
+from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST, column_name, single_sql_type, split_column_name
 from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError, Reason
@@ -45,6 +45,7 @@ from leaf.indexes.text import evaluated
 from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
+from leaf.snapshot.conversion_flags import conversion_flags
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.rare_values import find_common_forms
 from leaf.snapshot.view import ShardView
@@ -281,10 +282,8 @@ def _examined(column: str, values: pa.Array | pa.ChunkedArray, aspect: str) -> S
     if lookalikes.is_key(key := aspect.removeprefix(_WIDTH)):
         return lookalikes.find_flags(key, values)
     if aspect.startswith(_WIDTH):
-        tag, target = split_column_name(column)[0], SqlType(aspect.removeprefix(_WIDTH))
-        source = sql_types.JSON if tag in _PARSED else single_sql_type(tag)
-        flags = evaluated(declared_types.flags_sql(source, target, "t"), values)
-        return frozenset(filter(None, flags[0].as_py()))
+        target = SqlType(aspect.removeprefix(_WIDTH))
+        return conversion_flags(split_column_name(column)[0], values, target)
     is_text = column.startswith("string:")
     return spellings_of(values) if is_text else spellings_inside(column, values)
 
