@@ -17,9 +17,11 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder_common.arrays.buffers import string_parts
 from leaf.rows.row_ids import PLACE_BITS
 
 _VERSION: Final = struct.Struct(">qqq")
+_ENTRY: Final = np.dtype((np.void, _VERSION.size))
 ROW_ID, NUMBER, TIME_US = range(3)
 """The column indexes in an array of versions."""
 UNNUMBERED: Final = -(1 << 63)
@@ -106,15 +108,14 @@ def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
 
     Raises AlderError(CORRUPT) if an entry is truncated.
     """
-    array = pa.array(entries, pa.binary())
-    lengths = pc.fill_null(pc.binary_length(array), 0).to_numpy()
+    offsets, data = string_parts(pa.array(entries, pa.binary()))
+    lengths = np.diff(offsets)
     if (lengths % _VERSION.size).any():
         raise corrupt("an entry of the shard's key-to-row map is truncated")
     single = lengths == _VERSION.size
     lasts = np.zeros((len(entries), 3), dtype=np.int64)
-    lasts[single] = np.frombuffer(
-        b"".join(array.filter(pa.array(single)).to_pylist()), dtype=">i8"
-    ).reshape(-1, 3)
+    versions = data[: offsets[-1]].view(">i8").reshape(-1, 3)
+    lasts[single] = versions[offsets[:-1][single] // _VERSION.size]
     mine = single & (lasts[:, ROW_ID] >> PLACE_BITS == stream)
     return KnownKeys(lasts, mine, (lengths > 0) & ~mine, entries)
 
@@ -144,8 +145,8 @@ def with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[by
 
 def encoded(lasts: Versions) -> list[bytes]:
     """Serializes the key map entries of keys that each occur in only one source partition."""
-    data, size = lasts.astype(">i8").tobytes(), _VERSION.size
-    return [data[begin : begin + size] for begin in range(0, len(data), size)]
+    entries: list[bytes] = np.frombuffer(lasts.astype(">i8").tobytes(), _ENTRY).tolist()
+    return entries
 
 
 def encode(versions: Mapping[int, Version]) -> bytes:
