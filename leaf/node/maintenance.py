@@ -307,16 +307,18 @@ class Maintenance:
         if plan is None:
             return
         rows = sum(one.rows for one in shard.view.segments if one.number in plan.inputs)
+        is_urgent = partial(shard.compaction.is_urgent, plan)
         # Merges of old segments are not urgent, and each of their workers needs more memory.
-        is_shared = (
-            SHARED_MERGE_ROWS_MIN <= rows <= self._settings.segment_rows_max and not self._seals
-        )
+        is_large = SHARED_MERGE_ROWS_MIN <= rows <= self._settings.segment_rows_max
+        is_shared = is_large and not self._seals and not is_urgent()
         workers = self._settings.merge_workers if is_shared else 1
         try:
             with (
                 LATENCIES.timing(Timed.SEGMENT_MERGE),
                 on_build_failure(partial(shard.compaction.note_failure, plan)),
-                self._workers.merging(lambda: self._shards.get(key) is shard, workers) as compute,
+                self._workers.merging(
+                    lambda: self._shards.get(key) is shard, workers, is_urgent
+                ) as compute,
             ):
                 shard.compaction.merge(plan, compute, workers)
         finally:

@@ -5,8 +5,9 @@ queries.
 
 - Workers that seal start with the leaf, so that a bulk load does not wait for their imports. A
   worker that dies is replaced.
-- No request waits for a merge, so merges run at the lowest priority. Their processes end when no
-  further merge is due, which releases their memory.
+- Merges run at the lowest priority, in processes that end when no further merge is due. But beside
+  a steady stream, the seal workers merge. Busy queries would otherwise starve the merges for good,
+  and each further process holds 100 MB of modules.
 - Rows go to a worker in a memory-mapped file, because a pipe would copy them several times. The
   sealed segment comes back in a file too, so that the worker does not wait for the leaf to read it.
 - A worker ends by itself when its leaf is gone, even if the leaf was killed.
@@ -98,21 +99,30 @@ class WorkerProcesses:
 
     @contextmanager
     def merging(
-        self, wanted: Callable[[], bool] = lambda: True, workers: int = 1
+        self,
+        wanted: Callable[[], bool] = lambda: True,
+        workers: int = 1,
+        is_urgent: Callable[[], bool] = lambda: False,
     ) -> Iterator[Compute]:
         """Yields a function that runs each step of a segment merge in one of ``workers``.
 
+        While ``is_urgent`` returns True, the steps take turns with seals in their workers instead.
         The function raises AlderError(UNAVAILABLE) if the process has died, if :meth:`stop` was
         called, or if the callback ``wanted`` returns False.
         """
-        if self._given_executor is not None:
-            yield _ProcessCompute(self._given_executor, self._stopping, wanted)
+        if (given := self._given_executor) is not None:
+            yield _ProcessCompute(lambda: given, self._stopping, wanted)
             return
         if self._merge_pool is None or workers != self._merge_workers:
             self.end_merging()
             self._merge_pool, self._merge_workers = merge_pool(workers), workers
+        pool = self._merge_pool
+
+        def executor() -> Executor:
+            return (self._own_pool or pool) if is_urgent() else pool
+
         try:
-            yield _ProcessCompute(self._merge_pool, self._stopping, wanted)
+            yield _ProcessCompute(executor, self._stopping, wanted)
         except BaseException:
             self.end_merging(wait=True)
             raise
@@ -171,7 +181,7 @@ class WorkerProcesses:
 class _ProcessCompute:
     """Runs the steps of a merge in a process. Implements ``merge_job.Compute``."""
 
-    executor: Executor
+    executor: Callable[[], Executor]
     stopping: threading.Event
     wanted: Callable[[], bool]
 
@@ -181,7 +191,7 @@ class _ProcessCompute:
         if not self.wanted():
             raise unavailable("the shard is being closed; its merge was aborted")
         try:
-            return self.executor.submit(function, *args, **kwargs).result()
+            return self.executor().submit(function, *args, **kwargs).result()
         except BrokenExecutor as error:
             raise unavailable("the merge worker process died; it will be restarted") from error
 

@@ -286,6 +286,15 @@ class Compaction:
                 for output in plan.outputs:
                     self._replica.segments.discard(output.segment)
 
+    def is_urgent(self, plan: MergePlan) -> bool:
+        """True while a steady stream adds segments, so that merges must keep up with it.
+
+        A bulk load ends, and is faster without merges. A merge that has failed may do so again, and
+        must not take seals with it.
+        """
+        has_failed = not self._failures.limits.keys().isdisjoint(plan.inputs)
+        return not (self._is_at_rest() or self._is_loading() or has_failed)
+
     def note_failure(self, plan: MergePlan) -> None:
         """Records that a merged segment could not be built, so that later plans are smaller."""
         now_s = self._clock()
@@ -298,10 +307,7 @@ class Compaction:
     def _chosen(self) -> Sequence[SegmentEntry]:
         """The segments to merge. The choice is kept until something that it depends on changes."""
         entries, view = self._replica.manifest.segments, self._replica.view
-        archive, is_loading = (
-            view.tombstones.archive,
-            self._since_load_s() < self._settings.merge_rest_s,
-        )
+        archive, is_loading = view.tombstones.archive, self._is_loading()
         unavailable = self._reserved
         if self._is_cut_off:
             unavailable = unavailable.union(self._replica.segments.objects.copy())
@@ -321,6 +327,9 @@ class Compaction:
         """True if segments in object storage can't be read, which must not stop other merges."""
         files = self._replica.segments
         return bool(files.objects) and (not files.storage or files.storage.requests.seems_down)
+
+    def _is_loading(self) -> bool:
+        return self._since_load_s() < self._settings.merge_rest_s
 
     def _is_at_rest(self) -> bool:
         """True if the shard is idle, meaning that it has received no rows for a while.

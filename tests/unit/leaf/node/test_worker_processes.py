@@ -2,7 +2,9 @@
 
 import asyncio
 import multiprocessing
+import os
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -13,7 +15,7 @@ import pytest
 from fork_server import FRESH_VARIABLE
 from waiting import until
 
-from leaf.node.worker_pools import seal_pool
+from leaf.node.worker_pools import LOWEST_PRIORITY, SEAL_PRIORITY, seal_pool
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.rows.row_ids import pack_row_ids
 from leaf.segment.builder import seal
@@ -58,6 +60,19 @@ def test_a_background_process_is_killed_when_its_caller_is_cancelled(tmp_path: P
 
     asyncio.run(cancel())
     assert set(multiprocessing.active_children()) <= others
+
+
+def test_the_urgent_steps_of_a_merge_run_in_the_seal_worker(tmp_path):
+    urgent, others = [True], set(multiprocessing.active_children())
+    with closing(WorkerProcesses(1, tmp_path)) as workers:
+        workers.start()
+        with workers.merging(is_urgent=lambda: urgent[0]) as compute:
+            assert compute(os.nice, 0) == min(os.nice(0) + SEAL_PRIORITY, LOWEST_PRIORITY)
+            (started,) = set(multiprocessing.active_children()) - others
+            assert compute(os.getpid) == started.pid
+            urgent[0] = False
+            assert compute(os.getpid) != started.pid
+            assert compute(os.nice, 0) == LOWEST_PRIORITY
 
 
 @pytest.mark.slow

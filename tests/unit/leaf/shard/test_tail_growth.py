@@ -67,6 +67,20 @@ def test_a_backlog_makes_large_segments_and_its_rest_is_sealed_when_it_ends(shar
     assert shard.sealing.is_due
 
 
+def test_a_merge_is_urgent_only_beside_a_steady_stream(shard, clock):
+    push(shard, *[10] * 40)
+    plan, rest_s = shard.compaction.begin(), LeafSettings().merge_rest_s
+    assert shard.compaction.is_urgent(plan)
+    push(shard, LARGE)
+    assert not shard.compaction.is_urgent(plan), "a bulk load"
+    clock.now_s += rest_s
+    assert not shard.compaction.is_urgent(plan), "at rest"
+    push(shard, 10)
+    assert shard.compaction.is_urgent(plan)
+    shard.compaction.note_failure(plan)
+    assert not shard.compaction.is_urgent(plan)
+
+
 def test_segments_are_merged_as_soon_as_a_backlog_is_sealed(shard):
     push(shard, *[10] * 10)
     assert not shard.compaction.due
