@@ -327,7 +327,8 @@ def _reduced_whole(slot: Slot, rows: int, kept: NDArray[np.bool_] | None) -> Num
     wide = _slot_type(values)
     if slot.reducer is Reducer.SUM:
         chosen = values if mask is None else values * mask
-        total: Numbers = np.sum(chosen, dtype=wide, keepdims=True)
+        with np.errstate(over="ignore"):  # A sum of floats may be infinite, as in DuckDB.
+            total: Numbers = np.sum(chosen, dtype=wide, keepdims=True)
         return total
     if not count:
         return np.full(1, _neutral(slot.reducer, wide), dtype=wide)

@@ -75,7 +75,7 @@ def test_a_merge_is_urgent_only_beside_a_steady_stream(shard, clock):
     assert not shard.compaction.is_urgent(plan), "a bulk load"
     clock.now_s += rest_s
     assert not shard.compaction.is_urgent(plan), "at rest"
-    push(shard, 10)
+    push(shard, 10, 10)  # The first push ends the load with a seal.
     assert shard.compaction.is_urgent(plan)
     shard.compaction.note_failure(plan)
     assert not shard.compaction.is_urgent(plan)
