@@ -36,6 +36,8 @@ ORDINAL: Final = "_ordinal"
 """The column with a document's number within its record; null if records are not split."""
 COUNTING_COLUMN: Final = "counting"
 """A dummy column for fragments that need no column, since a table without columns has no rows."""
+_DENSE_SHARE: Final = 16
+"""From 1/N of a part's rows on, a mask finds them faster than a binary search for each."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +166,11 @@ class SelectedRows:
         if self.rows is None:
             return SelectedRows(self.part, rows)
         few, many = sorted((self.rows, rows), key=len)
-        return SelectedRows(self.part, few[is_member(few, many)] if len(few) else few)
+        if len(few) * _DENSE_SHARE < self.part.rows:
+            return SelectedRows(self.part, few[is_member(few, many)])
+        mask = np.zeros(self.part.rows, np.bool_)
+        mask[many] = True
+        return SelectedRows(self.part, few[mask[few]])
 
 
 def whole_table(segment: Segment, needs: ColumnNeeds) -> pa.Table:

@@ -8,6 +8,8 @@ The *body* of a segment is the span of nearly all its values. The few rows outsi
 late events, are cut off, so that the body stays one piece until an end of the window reaches it.
 """
 
+from array import array
+from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from statistics import median
@@ -19,7 +21,10 @@ from numpy.typing import NDArray
 from leaf.windows.ranges import ENDLESS, Span, hull
 
 CELL_ROWS: Final = 1 << 15
-"""A cell has between half as many and this many rows, if they are spread evenly."""
+"""A cell has between half as many and this many rows, if they are spread evenly.
+
+Otherwise it has up to twice as many, or only one value.
+"""
 _LEVELS: Final = 8, 64, 512
 """The lengths of the spans between the cells, in cells."""
 _OUTLIER_CELLS: Final = 64
@@ -28,14 +33,24 @@ _OUTLIER_SHARE: Final = 64
 """At each end, up to 1/N of a segment's values may lie outside its body."""
 _MARGIN_SHARE: Final = 16
 _SAMPLE_ROWS: Final = 1 << 15
+_QUANTILES: Final = 512
 
 
 class Spread(NamedTuple):
-    """How a value is spread over the ``rows`` of a segment. ``extent`` has all values."""
+    """How a value is spread over the ``rows`` of a segment. ``extent`` has all values.
+
+    Each of the ascending ``quantiles`` stands for an equal share of the rows.
+    """
 
     rows: int
     extent: Span
     body: Span
+    quantiles: Sequence[int]
+
+    def rows_in(self, span: Span) -> float:
+        """Estimates the number of rows in a span."""
+        begin, end = (bisect_left(self.quantiles, one) for one in span)
+        return (end - begin) * self.rows / len(self.quantiles)
 
 
 class Cut(NamedTuple):
@@ -49,14 +64,15 @@ class Cut(NamedTuple):
     lasting: Sequence[Span]
 
 
-def body_of(values: NDArray[np.integer], extent: Span) -> Span:
-    """The span of nearly all of at least one value."""
+def spread_of(values: NDArray[np.integer], extent: Span) -> Spread:
+    """The spread of at least one value."""
     sample = np.sort(values[:: max(1, len(values) // _SAMPLE_ROWS)])
     trimmed = len(sample) // _OUTLIER_SHARE
     low, high = int(sample[trimmed]), int(sample[-1 - trimmed]) + 1
     # The margin takes back the ordinary rows among those that were trimmed.
     margin = (high - low) // _MARGIN_SHARE
-    return Span(low - margin, high + margin).within(extent)
+    body, step = Span(low - margin, high + margin).within(extent), -(-len(sample) // _QUANTILES)
+    return Spread(len(values), extent, body, array("q", sample[step // 2 :: step].tolist()))
 
 
 def cell_length(bound: int, segments: Iterable[Spread]) -> int:
@@ -65,8 +81,16 @@ def cell_length(bound: int, segments: Iterable[Spread]) -> int:
     densities = [one.rows / (one.body.high - one.body.low) for one in spreads]
     pairs = zip(spreads, densities, strict=True)
     here = sum(density for one, density in pairs if one.body.low < bound < one.body.high)
-    length = int(CELL_ROWS / (here or median(densities or [1])))
-    return 1 << max(length.bit_length() - 1, 0)
+    even = int(CELL_ROWS / (here or median(densities or [1])))
+    length = 1 << max(even.bit_length() - 1, 0)
+
+    def rows() -> float:
+        return sum(one.rows_in(_cell(bound, length, one.body)) for one in spreads)
+
+    # Updates of old rows make a body long, although most of its rows are still at its end.
+    while length > 1 and rows() > 2 * CELL_ROWS:
+        length //= 2
+    return length
 
 
 def cut(window: Span, spread: Spread, low_length: int, high_length: int) -> Cut:

@@ -11,13 +11,16 @@ from typing import Final, NamedTuple, cast
 
 import numpy as np
 import pyarrow as pa
+from pyroaring import FrozenBitMap
 
 from leaf.scan.batches import row_bytes
 from leaf.scan.row_values import Rows, RowValue
 from leaf.scan.tasks import ScanTask, copied_rows
+from leaf.segment.dead_rows import NO_ROWS, bitmap_of, rows_of
 from leaf.segment.descriptions import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.partial_cache import hidden_rows
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows
 from leaf.windows import cutting
 from leaf.windows.ranges import Span
@@ -34,6 +37,8 @@ class CellCopy(NamedTuple):
     key: Hashable
     rows: Rows
     table: pa.Table | None
+    bitmap: FrozenBitMap = NO_ROWS
+    """The same rows."""
 
     @property
     def size_bytes(self) -> int:
@@ -65,7 +70,8 @@ class Edges:
             size_bytes = len(rows) * row_bytes(needs.stored, segment)
             if len(rows) > _CELLS_MAX * cutting.CELL_ROWS or size_bytes > _COPY_BYTES_MAX:
                 return CellCopy(key, rows[:0].copy(), None)
-            return CellCopy(key, rows, copied_rows(SelectedRows(segment, rows), needs))
+            table = copied_rows(SelectedRows(segment, rows), needs)
+            return CellCopy(key, rows, table, bitmap_of(rows))
 
         owner = self.owner_of(key)
         cache = self.values.inputs_of(segment)
@@ -87,6 +93,6 @@ class Edges:
 
 
 def _visible(task: ScanTask, copy: CellCopy) -> np.ndarray:
-    if task.selected.is_whole:
-        return np.ones(len(copy.rows), np.bool_)
-    return np.isin(copy.rows, task.selected.narrowed(copy.rows).numbers(), assume_unique=True)
+    mask = np.ones(len(copy.rows), np.bool_)
+    mask[copy.rows.searchsorted(rows_of(copy.bitmap & hidden_rows(task.selected)))] = False
+    return mask

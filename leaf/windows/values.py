@@ -16,7 +16,7 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.selection import SelectedRows
-from leaf.windows.cutting import Spread, body_of
+from leaf.windows.cutting import Spread, spread_of
 from leaf.windows.ranges import Range, Span, is_stored_number, stored_name
 from leaf.windows.text_times import numbers_of_texts
 
@@ -64,11 +64,10 @@ class RangeValues:
         """The spread of a segment that has values. The first call reads all of them."""
 
         def load() -> Spread:
-            values = _present(self._column(part, value))
-            return Spread(len(values), extent, body_of(values, extent))
+            return spread_of(_present(self._column(part, value)), extent)
 
         key = Spread, _scope(part), value.key
-        return self.cache.get_or_load(key, load, lambda _: 0, part.data)
+        return self.cache.get_or_load(key, load, lambda one: 8 * len(one.quantiles), part.data)
 
     def narrowed(
         self, part: ShardPart, selected: SelectedRows, wanted: Range, span: Span

@@ -174,7 +174,7 @@ def test_cells_and_pieces_have_each_value_of_the_window_once():
     rng = random.Random(1)
     for _ in range(3000):
         ends = sorted(rng.sample(range(-400, 400), 4))
-        spread = Spread(1000, Span(ends[0], ends[3]), Span(*rng.choice([ends[1:3], ends[::3]])))
+        spread = Spread(1000, Span(ends[0], ends[3]), Span(*rng.choice([ends[1:3], ends[::3]])), ())
         low, high = sorted(rng.sample(range(-420, 420), 2))
         window = Span(rng.choice([low, low, -ENDLESS]), rng.choice([high, high, ENDLESS]))
         found = cut(window, spread, 1 << rng.randrange(5), 1 << rng.randrange(5))
@@ -250,6 +250,18 @@ def test_a_refresh_reads_its_edges_and_the_new_rows(tmp_path, form, odd, kernels
             read.append(stream.check(sql, kernels=kernels))
         assert statistics.median(read) < 4 * CELL_ROWS, read
         assert sum(read[2:]) < 8000, read
+
+
+@pytest.mark.parametrize("kernels", [True, False])
+def test_many_late_rows_do_not_widen_the_edge(tmp_path, kernels):
+    with asked_shard(tmp_path) as asked:
+        stream = Stream(asked)
+        for begin in range(0, 3000, 1000):
+            late = (-stream.rng.randrange(10**6) for _ in range(100))
+            asked.push([*map(stream.document, [*range(begin, begin + 1000), *late])], seal=True)
+        sqls = (PANELS[0].format(f"n > {low}") for low in range(1200, 1230))
+        read = [stream.check(sql, kernels=kernels) for sql in sqls]
+        assert statistics.median(read) <= 2 * CELL_ROWS, read
 
 
 def test_a_refresh_does_not_plan_again(tmp_path, monkeypatch):
