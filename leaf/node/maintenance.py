@@ -34,6 +34,8 @@ MERGE_RETRY_S: Final = 60.0
 """Time after which a merge that failed is tried again."""
 SHARED_MERGE_ROWS_MIN: Final = 1 << 18
 """A smaller merge gains less from more worker processes than it takes to start them."""
+BULK_SEALS: Final = 3
+"""In a bulk load, the leaf seals this many times ``seal_bytes`` within ``merge_rest_s``."""
 TURNS_PER_ROUND: Final = IDLE_SHARDS_PER_ROUND
 """How many idle shards one maintenance round visits."""
 SUSPENDS_PER_ROUND: Final = 20
@@ -81,6 +83,8 @@ class Maintenance:
         self._opened: set[ShardKey] = set()
         """The shards whose files were open in the last round."""
         self._sealed = False
+        self._recent_seals: list[tuple[float, int]] = []
+        """When each has begun, and the size of its rows. The merge thread reads it too."""
         self._draining = False
         self._gave_back_s = clock()
 
@@ -307,7 +311,12 @@ class Maintenance:
         if plan is None:
             return
         rows = sum(one.rows for one in shard.view.segments if one.number in plan.inputs)
-        is_urgent = partial(shard.compaction.is_urgent, plan)
+
+        def is_urgent() -> bool:
+            sealed_bytes = sum(size_bytes for _, size_bytes in self._seals_within_rest())
+            in_bulk_load = sealed_bytes >= BULK_SEALS * self._settings.seal_bytes
+            return shard.compaction.is_urgent(plan, in_bulk_load)
+
         # Merges of old segments are not urgent, and each of their workers needs more memory.
         is_large = SHARED_MERGE_ROWS_MIN <= rows <= self._settings.segment_rows_max
         is_shared = is_large and not self._seals and not is_urgent()
@@ -323,6 +332,10 @@ class Maintenance:
                 shard.compaction.merge(plan, compute, workers)
         finally:
             shard.compaction.end(plan)
+
+    def _seals_within_rest(self) -> list[tuple[float, int]]:
+        since_s = self._clock() - self._settings.merge_rest_s
+        return [one for one in self._recent_seals if one[0] > since_s]
 
     async def _sync(self, key: ShardKey, write: Callable[[], object]) -> None:
         tending = asyncio.get_running_loop().run_in_executor(self._threads, write)
@@ -363,6 +376,8 @@ class Maintenance:
                 plan = await loop.run_in_executor(self._threads, shard.sealing.begin)
                 if plan is None:
                     break
+                size_bytes = sum(chunk.size_bytes for chunk in plan.tail)
+                self._recent_seals = [*self._seals_within_rest(), (self._clock(), size_bytes)]
                 if plan.plain:
                     logger.warning("sealing rows of shard %s without indexes, after failures", key)
                 try:

@@ -29,6 +29,7 @@ from leaf.settings import LeafSettings
 from leaf.shard.expiry import ExpiryTracker, are_obsolete, oldest_cut, rows_dropped
 from leaf.shard.merge_choice import MergeState, next_merge, splits
 from leaf.shard.merge_failures import MergeFailures
+from leaf.shard.merge_policy import MergePolicy
 from leaf.shard.state import ReplicaState
 from leaf.shard.store_writer import StoreWriter
 from leaf.shard.tombstone_changes import TombstoneChange, archived, without
@@ -37,6 +38,7 @@ from leaf.snapshot.view import ShardView
 _ROWS_PER_RECENT: Final = 512
 """A large shard keeps up to one recent tombstone for this many rows."""
 _SEGMENTS_FEW: Final = 100
+_MERGES_BEHIND_MAX: Final = 4
 _AT_REST_DIVISOR: Final = 64
 """An idle shard archives its tombstones at 1/N of the usual number."""
 _DEFERRED_FACTOR: Final = 8
@@ -286,14 +288,17 @@ class Compaction:
                 for output in plan.outputs:
                     self._replica.segments.discard(output.segment)
 
-    def is_urgent(self, plan: MergePlan) -> bool:
-        """True while a steady stream adds segments, so that merges must keep up with it.
+    def is_urgent(self, plan: MergePlan, in_bulk_load: bool) -> bool:
+        """True while new segments arrive, so that merges must keep up with them.
 
-        A bulk load ends, and is faster without merges. A merge that has failed may do so again, and
-        must not take seals with it.
+        A bulk load is faster without merges, so they may fall behind it a little. A merge that has
+        failed may do so again, and must not take seals with it.
         """
-        has_failed = not self._failures.limits.keys().isdisjoint(plan.inputs)
-        return not (self._is_at_rest() or self._is_loading() or has_failed)
+        if self._is_at_rest() or not self._failures.limits.keys().isdisjoint(plan.inputs):
+            return False
+        policy = MergePolicy.on_disk(self._settings)
+        waiting = sum(not policy.is_full(one) for one in self._replica.manifest.segments)
+        return not in_bulk_load or waiting >= _MERGES_BEHIND_MAX * policy.factor
 
     def note_failure(self, plan: MergePlan) -> None:
         """Records that a merged segment could not be built, so that later plans are smaller."""
@@ -307,7 +312,8 @@ class Compaction:
     def _chosen(self) -> Sequence[SegmentEntry]:
         """The segments to merge. The choice is kept until something that it depends on changes."""
         entries, view = self._replica.manifest.segments, self._replica.view
-        archive, is_loading = view.tombstones.archive, self._is_loading()
+        archive = view.tombstones.archive
+        is_loading = self._since_load_s() < self._settings.merge_rest_s
         unavailable = self._reserved
         if self._is_cut_off:
             unavailable = unavailable.union(self._replica.segments.objects.copy())
@@ -327,9 +333,6 @@ class Compaction:
         """True if segments in object storage can't be read, which must not stop other merges."""
         files = self._replica.segments
         return bool(files.objects) and (not files.storage or files.storage.requests.seems_down)
-
-    def _is_loading(self) -> bool:
-        return self._since_load_s() < self._settings.merge_rest_s
 
     def _is_at_rest(self) -> bool:
         """True if the shard is idle, meaning that it has received no rows for a while.

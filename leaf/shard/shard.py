@@ -480,7 +480,8 @@ class Shard:
             self._writer.write(write_set)
             self._pending = pending
             record, view = write_set.record, self._with_rows(write_set)
-            if not write_set.file:  # In a bulk load, each seal does it for all its pushes.
+            # In a bulk load, each seal does it for all its pushes.
+            if not (write_set.file and self._tail.is_long(view)):
                 view = locate_tombstones(view)
         self._writer.set_record(stream, record)
         self.digests.note_push(push, view.counters.digest)

@@ -88,6 +88,10 @@ class TailGrowth:
         """The time since the last push of a bulk load. Needs no lock."""
         return self._clock() - self._large_push_s
 
+    def is_long(self, view: ShardView) -> bool:
+        """True in a bulk load, but not after the one large push of a stream that has paused."""
+        return view.tail_rows >= 2 * self._settings.seal_rows
+
     def is_due(self, view: ShardView, has_waited: bool) -> bool:
         """True if the tail is large or old enough to seal. ``has_waited`` makes it count as old."""
         rows, size_bytes = self._limits(self.since_large_push_s < BACKLOG_PAUSE_S)

@@ -67,18 +67,31 @@ def test_a_backlog_makes_large_segments_and_its_rest_is_sealed_when_it_ends(shar
     assert shard.sealing.is_due
 
 
-def test_a_merge_is_urgent_only_beside_a_steady_stream(shard, clock):
+def test_a_merge_is_urgent_beside_a_stream_or_far_behind_a_bulk_load(shard, clock):
     push(shard, *[10] * 40)
-    plan, rest_s = shard.compaction.begin(), LeafSettings().merge_rest_s
-    assert shard.compaction.is_urgent(plan)
-    push(shard, LARGE)
-    assert not shard.compaction.is_urgent(plan), "a bulk load"
-    clock.now_s += rest_s
-    assert not shard.compaction.is_urgent(plan), "at rest"
-    push(shard, 10, 10)  # The first push ends the load with a seal.
-    assert shard.compaction.is_urgent(plan)
+    plan, is_urgent = shard.compaction.begin(), shard.compaction.is_urgent
+    assert (is_urgent(plan, False), is_urgent(plan, True)) == (True, False)
+    clock.now_s += LeafSettings().merge_rest_s
+    assert not is_urgent(plan, False), "at rest"
+    push(shard, *[10] * 120, LARGE)
+    assert (is_urgent(plan, False), is_urgent(plan, True)) == (True, True)
     shard.compaction.note_failure(plan)
-    assert not shard.compaction.is_urgent(plan)
+    assert not is_urgent(plan, False)
+
+
+def test_the_dead_rows_of_a_large_push_are_located_unless_the_tail_is_long(
+    tmp_path, scratch, monkeypatch
+):
+    monkeypatch.setattr(tail_growth, "BACKLOG_PUSH_BYTES", 4_000)
+    settings, waiting = LeafSettings(seal_rows=2 * LARGE), []
+    with closing(
+        Shard(tmp_path / "1-c/0", 1, True, settings, PageCache(0), scratch=scratch)
+    ) as one:
+        for begin in range(0, 4 * LARGE, LARGE):
+            add(one, documents(begin, begin + LARGE), begin, keyed=True)
+            waiting.append(bool(one.view.tombstones.unlocated))
+        assert all(chunk.file for chunk in one.view.tail)
+    assert waiting == [False, False, False, True]
 
 
 def test_segments_are_merged_as_soon_as_a_backlog_is_sealed(shard):
