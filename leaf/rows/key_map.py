@@ -9,7 +9,7 @@ import struct
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 import pyarrow as pa
@@ -145,8 +145,7 @@ def with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[by
 
 def encoded(lasts: Versions) -> list[bytes]:
     """Serializes the key map entries of keys that each occur in only one source partition."""
-    entries: list[bytes] = np.frombuffer(lasts.astype(">i8").tobytes(), _ENTRY).tolist()
-    return entries
+    return cast("list[bytes]", np.frombuffer(lasts.astype(">i8").tobytes(), _ENTRY).tolist())
 
 
 def encode(versions: Mapping[int, Version]) -> bytes:
