@@ -40,8 +40,10 @@ class LruCache[K: Hashable, V]:
         self.size_max = size_max
         self.size = self._hits = self._misses = self._evictions = 0
         self._lock = threading.Lock()
-        self._entries: OrderedDict[K, tuple[V, int, int | None]] = OrderedDict()
-        """The value, the size and the ``id()`` of the owner."""
+        self._entries: OrderedDict[K, tuple[V, int, int | None, int]] = OrderedDict()
+        """The value, the size, the ``id()`` of the owner, and the epoch of the last use."""
+        self._epoch = 0
+        """A subclass may advance it, to find the entries that have not been used for long."""
         self._owned: dict[int, set[K]] = {}
         self._dead_owners: list[int] = []
 
@@ -65,6 +67,8 @@ class LruCache[K: Hashable, V]:
             if self._series is not None:
                 CACHE_HITS.cells[self._series + LATENCIES.process] += 1
             self._entries.move_to_end(key)
+            if entry[3] != self._epoch:
+                self._renew(key)
             return entry[0]
 
     def get_all(self, keys: Iterable[K]) -> list[V | None]:
@@ -78,6 +82,8 @@ class LruCache[K: Hashable, V]:
                     found.append(None)
                 else:
                     entries.move_to_end(key)
+                    if entry[3] != self._epoch:
+                        self._renew(key)
                     found.append(entry[0])
             self._misses += misses
             self._hits += (hits := len(found) - misses)
@@ -87,8 +93,8 @@ class LruCache[K: Hashable, V]:
         return found
 
     @property
-    def entries(self) -> Mapping[K, tuple[V, int, int | None]]:
-        """For compiled loops, which keep the interpreter's lock. Their reads count as no use."""
+    def entries(self) -> Mapping[K, tuple[V, int, int | None, int]]:
+        """For compiled loops, which keep the interpreter's lock and don't reorder the entries."""
         return self._entries
 
     def count_hits(self, hits: int) -> None:
@@ -105,7 +111,7 @@ class LruCache[K: Hashable, V]:
     def items(self) -> list[tuple[K, V]]:
         """All keys and values, least recently used first."""
         with self._lock:
-            return [(key, value) for key, (value, _, _) in self._entries.items()]
+            return [(key, value) for key, (value, *_) in self._entries.items()]
 
     def put(
         self, key: K, value: V, size: int = 1, *, replace: bool = True, owner: object = None
@@ -119,19 +125,21 @@ class LruCache[K: Hashable, V]:
                     return
                 self._remove(key)
             if size <= self.size_max:
-                self._entries[key] = value, size, None if owner is None else self._own(owner, key)
+                number = None if owner is None else self._own(owner, key)
+                self._entries[key] = value, size, number, self._epoch
                 self.size += size
-                self._evict()
+                self._evict(size)
 
     def put_all(self, entries: Iterable[tuple[K, V, int]], owner: object) -> None:
         """Stores values with their sizes, unless their keys exist. Takes the lock only once."""
         with self._lock:
             self._remove_orphans()
+            size_before = self.size
             for key, value, size in entries:
                 if key not in self._entries and size <= self.size_max:
-                    self._entries[key] = value, size, self._own(owner, key)
+                    self._entries[key] = value, size, self._own(owner, key), self._epoch
                     self.size += size
-            self._evict()
+            self._evict(self.size - size_before)
 
     def remove(self, key: K) -> None:
         """Removes an entry if it exists. This does not count as an eviction."""
@@ -145,10 +153,10 @@ class LruCache[K: Hashable, V]:
         Use it for values that grow after they were stored.
         """
         with self._lock:
-            for key, (value, _, owner) in list(self._entries.items()):
-                self._entries[key] = value, size_of(value), owner
-            self.size = sum(size for _, size, _ in self._entries.values())
-            self._evict()
+            for key, (value, _, owner, epoch) in list(self._entries.items()):
+                self._entries[key] = value, size_of(value), owner, epoch
+            self.size = sum(entry[1] for entry in self._entries.values())
+            self._evict(0)
 
     def clear(self) -> None:
         """Removes all entries."""
@@ -179,14 +187,22 @@ class LruCache[K: Hashable, V]:
                 self.size -= self._entries.pop(key)[1]
 
     def _remove(self, key: K) -> None:
-        _, size, owner = self._entries.pop(key)
+        _, size, owner, _ = self._entries.pop(key)
         self.size -= size
         if owner is not None:
             self._owned[owner].remove(key)
 
-    def _evict(self) -> None:
+    def _renew(self, key: K) -> None:
+        self._entries[key] = *self._entries[key][:3], self._epoch
+        self._entries.move_to_end(key)
+
+    def _least_used(self) -> K:
+        return next(iter(self._entries))
+
+    def _evict(self, added: int) -> None:
+        """Runs after entries of the size ``added`` were stored."""
         while self.size > self.size_max:
-            self._remove(next(iter(self._entries)))
+            self._remove(self._least_used())
             self._evictions += 1
             if self._name:
                 CACHE_EVICTIONS.add(1, self._name)

@@ -35,10 +35,12 @@ from leaf.compiled.page_source import (
     string_at,
 )
 
-CURSOR: Final = 10
-ADDRESS, SPARE, _, CACHE, HELD, PARTS, MISSES, MISSED, ODD_ROWS, HITS = range(CURSOR)
+CURSOR: Final = 11
+ADDRESS, SPARE, _, CACHE, HELD, PARTS, MISSES, MISSED, ODD_ROWS, HITS, READ_FLAGS = range(CURSOR)
 """A run begins with its own address and two spare words. ``CACHE`` and ``HELD`` are the dicts that
 have blocks; the second keeps those that this run has loaded."""
+READ_FLAGS_COUNT: Final = 524_287
+"""A prime, so that all bits of a key choose the flag which tells the cache that it is in use."""
 MISSES_MAX: Final = 1 << 11
 MISS_WORDS: Final = 3
 """A miss is a part, the number of a column's name, and the address of a block or one of these:"""
@@ -98,7 +100,10 @@ def entry(run: Pointer, entries: Number, high: Number, low: Number) -> tuple[Num
     """The address and size of some bytes in a dict, or among those that the run holds."""
     spare = run[ADDRESS] + 8 * SPARE
     address, size = entry_of(entries, high, low, spare)
-    return (address, size) if size >= 0 else entry_of(run[HELD], high, low, spare)
+    if size < 0:
+        return entry_of(run[HELD], high, low, spare)
+    bytes_at(run[READ_FLAGS], READ_FLAGS_COUNT)[((high ^ low) & KEY_MAX) % READ_FLAGS_COUNT] = 1
+    return address, size
 
 
 def described(run: Pointer, part: Number, name: Number, what: Number) -> tuple[Number, Number]:

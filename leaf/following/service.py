@@ -35,7 +35,7 @@ from leaf.node.open_shards import Follower
 from leaf.node.purger import release_snapshots_forever
 from leaf.node.warmup import warm_up
 from leaf.remote.reading import ObjectStorage
-from leaf.segment.page_cache import PageCache
+from leaf.segment.page_cache import WorkingSetCache
 from leaf.settings import LeafSettings
 
 
@@ -56,7 +56,7 @@ class FollowingLeaves:
         ``spill`` is the directory for data that does not fit into a fragment's memory. ``storage``
         is the leaves' object storage.
         """
-        self._pages = PageCache(settings.cache_bytes, Cache.PAGES)
+        self._pages = WorkingSetCache(settings.cache_bytes, Cache.PAGES)
         memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
         opened = lru_cache(None)(
             partial(ObjectStorage.at, storage, timeout_s=settings.fetch_timeout_s)

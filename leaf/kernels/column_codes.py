@@ -32,7 +32,7 @@ from leaf.scan.checks import joined_masks
 from leaf.scan.row_filter import RowCondition
 from leaf.scan.row_values import Rows, RowValue, ShardPart, ValueReader
 from leaf.scan.unsupported import Unsupported
-from leaf.segment.page_cache import PageCache
+from leaf.segment.page_cache import PageCache, WorkingSetCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 
@@ -64,7 +64,7 @@ class InputCaches:
     """The kernels' inputs that all queries share. Thread-safe."""
 
     def __init__(self, cache_bytes: int, dictionary_bytes: int) -> None:
-        self.segments: Final = PageCache(cache_bytes, Cache.CODES)
+        self.segments: Final = WorkingSetCache(cache_bytes, Cache.CODES)
         self.dictionaries: Final = Dictionaries(dictionary_bytes)
         self.partly_read: LruCache[Hashable, bool] = LruCache(_PARTLY_READ_MAX)
         self.are_unique: LruCache[Hashable, bool] = LruCache(_GROUPINGS_MAX)

@@ -26,7 +26,7 @@ from leaf.node import replica_directory
 from leaf.node.placement import Placement
 from leaf.node.replica_directory import UNPLACED_FILE
 from leaf.remote.reading import ObjectStorage
-from leaf.segment.page_cache import PageCache
+from leaf.segment.page_cache import WorkingSetCache
 from leaf.settings import LeafSettings
 from leaf.shard.recovery import past_of
 from leaf.shard.shard import Shard
@@ -53,7 +53,7 @@ class ReplicaStores:
         self._settings = settings
         self._documents = documents
         self._memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
-        self.cache = PageCache(settings.cache_bytes, Cache.PAGES)
+        self.cache = WorkingSetCache(settings.cache_bytes, Cache.PAGES)
         self.origins = Origins()
         self.generation = 0
         self.kept: set[Path] = set()

@@ -39,7 +39,7 @@ from leaf.segment.descriptions import (
     name_of,
     number_of,
 )
-from leaf.segment.page_cache import ENTRY_BYTES, PageCache
+from leaf.segment.page_cache import ENTRY_BYTES, WAS_READ, PageCache
 from leaf.segment.read_counts import note_cached
 
 Positions = NDArray[np.int64]
@@ -71,6 +71,7 @@ _HELD_BYTES_MAX: Final = 64 << 20
 """These bound the memory of one fetch: its result, and the blocks that it has loaded."""
 _RUN: Final = zeros(value_source.RUN_WORDS)
 _NO_CACHE: Final = PageCache(0)
+_READ_FLAGS: Final = WAS_READ.ctypes.data
 
 
 class Work(Protocol):
@@ -162,6 +163,7 @@ class PageReader:
         self._facts, self._misses = zeros(0), _MISSES.words
         run[ADDRESS], run[MISSES] = run.buffer_info()[0], self._misses.buffer_info()[0]
         run[value_source.HELD], run[value_source.CACHE] = id(self.held), id(_NO_CACHE.entries)
+        run[value_source.READ_FLAGS] = _READ_FLAGS
 
     def extend(self, parts: Parts) -> bool:
         """Adds parts. False if they have another cache than the earlier ones."""

@@ -29,7 +29,7 @@ from leaf.scan import found_rows, row_values
 from leaf.scan.checks import Comparison
 from leaf.scan.threads import ScanThreads
 from leaf.scan.unsupported import Unsupported
-from leaf.segment import page_reader
+from leaf.segment import page_reader, raw_blocks
 from leaf.segment.descriptions import Parts
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.memtable import MemtableChunk
@@ -115,6 +115,21 @@ def test_generated_searches_equal_a_scan_and_a_search_of_each_segment(asked, mon
         some = asked.ask(f"select n from c where {where} limit 5", at)
         assert len({*some} & {*matches}) == len(some) == min(5, len(matches)), where
     assert len(searches) > 3 * count
+
+
+def test_a_full_cache_keeps_the_pages_that_the_loops_read(asked, monkeypatch):
+    cache, sql = asked.shard.view.segments[0].blocks.cache, "select n, word from c where few = 11"
+    cache.clear()
+    asked.ask("select n, f from c where kind = 'rare7'")
+    unused = {key for key, _ in cache.items()}
+    expected, loads = asked.ask(sql), calls_of(monkeypatch, raw_blocks, "load")
+    monkeypatch.setattr(cache, "size_max", 2 * cache.size)
+    for other in range(40):
+        cache.put((other,), "page", cache.size_max // 8)
+        assert asked.ask(sql) == expected
+    assert not loads
+    assert any(type(key) is int and key not in cache for key in unused)
+    cache.clear()
 
 
 def test_duckdb_sees_only_the_candidates_and_runs_once(asked, monkeypatch):

@@ -3,7 +3,8 @@
 import random
 
 from alder_common.lru import CacheUsage
-from leaf.segment.page_cache import PageCache
+from alder_common.telemetry.metrics import Cache
+from leaf.segment.page_cache import PageCache, WorkingSetCache
 
 
 def test_the_least_recently_used_block_is_evicted_first() -> None:
@@ -108,3 +109,36 @@ def test_peek_and_resize_keep_the_eviction_order() -> None:
     cache.resize(lambda value: 2 if value == "b" else 1)
     assert cache.items() == [("b", "b"), ("c", "c")]
     assert cache.usage() == CacheUsage(3, 3, evictions=1)
+
+
+class Clock:
+    now_s = 0.0
+
+    def __call__(self):
+        return self.now_s
+
+
+def test_a_stream_of_pages_that_are_used_once_does_not_fill_the_cache() -> None:
+    cache, sizes = WorkingSetCache(1 << 30, Cache.PAGES, clock := Clock()), []
+    for key in ("got", "listed", "peeked", "unused"):
+        cache.put(key, key, 10)
+    for second in range(3_600):
+        clock.now_s = second
+        cache.put_all([((second, 0), "page", 10)], clock)
+        cache.put((second, 1), "page", 10)
+        sizes.append(cache.size)
+        if second % 150 == 0:
+            found = [cache.get("got"), *cache.get_all(["listed"]), cache.peek("peeked")]
+            assert found == ["got", "listed", "peeked"]
+    assert "unused" not in cache
+    assert max(sizes) == sizes[300] <= 20 * 250
+    assert cache.usage().evictions == 0, "these would suggest that the limit is too low"
+
+
+def test_a_quiet_cache_keeps_its_pages_and_replaces_only_as_much_as_it_gains() -> None:
+    cache = WorkingSetCache(1 << 30, Cache.PAGES, clock := Clock())
+    cache.put_all([((page,), "page", 10) for page in range(100)], clock)
+    for day in range(1, 7):
+        clock.now_s = day * 86_400
+        cache.put(day, "page", 10)
+    assert [page for page in range(100) if (page,) not in cache] == [0, 1, 2]
