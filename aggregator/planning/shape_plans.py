@@ -158,6 +158,7 @@ class ShapePlans:
     """Plans statements once for all their values. Use it on one event loop only."""
 
     def __init__(self, statements: StatementCache, wall_clock_us: Callable[[], int]) -> None:
+        self._statements = statements
         self._threads, self._prepared = statements.threads, statements.prepared
         self._wall_clock_us = wall_clock_us
         self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(
@@ -200,6 +201,8 @@ class ShapePlans:
         is_large = sum(map(query_pb2.Parameter.ByteSize, given)) > VALUES_BYTES_MAX
         convert = partial(parameters.literals, parsed.parameters, given, bool(zone))
         named = await self._threads.run(convert) if is_large else convert()
+        if parsed.searched_parameters and not is_large:
+            parsed = await self._statements.with_elements(parsed, named)
         now_us = self._wall_clock_us() if now_us is None else now_us
         options = _Options(
             request.plan_class,

@@ -4,7 +4,7 @@ A text is parsed once for all values of its shape. Views and the calls that read
 claims are replaced once for each shape too, so all values and all users share these results.
 """
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import chain, count, islice
@@ -21,13 +21,16 @@ from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
 from aggregator.statement import (
     dialect,
     exact_claims,
+    memberships,
     open_pivots,
+    parameters,
     published,
     reader_values,
     tables_read,
     views,
 )
 from aggregator.statement.open_pivots import OpenPivot
+from aggregator.statement.placeholders import describe_value
 from alder.auth.model import Identity
 from alder.catalog.definitions import Version
 from alder_common.lru import LruCache
@@ -41,6 +44,8 @@ from alder_common.telemetry.metrics import Cache
 _STATEMENTS_MAX: Final = 256
 _ENTRY_BYTES: Final = 32 << 10
 """A statement counts as one more cache entry for each such part of its shape."""
+_ELEMENTS_MAX: Final = 1_000
+"""The values of a shared plan are checked and filled in on the event loop."""
 
 
 class ParsedStatement(Struct, frozen=True):
@@ -50,6 +55,7 @@ class ParsedStatement(Struct, frozen=True):
     whose values must be queried first. ``barriers``: the views that are security barriers for the
     user who runs the statement. ``reader``: that user's value for each of the statement's
     ``reader_uses``. ``other_parameters``: the ``parameters`` that remain in the shape.
+    ``searched_parameters``: those of them in which a value is sought, as in ``x = ANY($1)``.
     """
 
     sql: str
@@ -60,6 +66,7 @@ class ParsedStatement(Struct, frozen=True):
     open_pivot: OpenPivot | None
     reader_uses: tuple[reader_values.Use, ...]
     other_parameters: tuple[str, ...]
+    searched_parameters: tuple[str, ...]
     calls_search: bool
     accelerated: bool = False
     barriers: frozenset[str] = frozenset()
@@ -164,6 +171,37 @@ class StatementCache:
             filled, parsed, arguments, parsed.accelerated, parsed.barriers, own
         )
 
+    async def with_elements(
+        self, parsed: ParsedStatement, given: Mapping[str, Expression]
+    ) -> ParsedStatement:
+        """Adds the elements of searched lists to the values, so that equal lengths share a plan."""
+        lists = {
+            name: elements
+            for name in parsed.searched_parameters
+            if memberships.is_list(given[name])
+            and (elements := tree.arguments(given[name]))
+            and len(elements) <= _ELEMENTS_MAX
+            and all(map(describe_value, elements))
+        }
+        if not lists:
+            return parsed
+
+        def fill(statement: Statement) -> Statement:
+            arguments = map(Argument, count(len(parsed.values)))
+            values: dict[str, Expression] = {name: Parameter(name) for name in given}
+            for name, elements in lists.items():
+                values[name] = tree.function(memberships.LIST, *islice(arguments, len(elements)))
+            return replace(statement, node=parameters.fill_parameters(statement.node, values))
+
+        key = tuple([(name, len(elements)) for name, elements in lists.items()])
+        filled = self._rewritten(parsed, key) or await self._build(
+            parsed, key, partial(_rewrite_shape, parsed, fill)
+        )
+        arguments = [*parsed.values, *chain(*lists.values())]
+        return await self._apply(
+            filled, parsed, arguments, parsed.accelerated, parsed.barriers, parsed.reader
+        )
+
     async def attach_bindings(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
         """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
 
@@ -257,6 +295,7 @@ def _parsed_statement(
     query = statement.node
     nodes = nodes or tree.walk(query)
     kinds, (shape, values) = set(map(type, nodes)), build_shape(query, is_rewritten)
+    lists = map(memberships.list_of, nodes) if Parameter in kinds else ()
     return ParsedStatement(
         statement.sql,
         statement.parameters,
@@ -266,6 +305,7 @@ def _parsed_statement(
         open_pivots.first_open(query) if Pivot in kinds else None,
         reader_values.uses(nodes) if "current_" in statement.sql.lower() else (),
         tuple(sorted(tree.parameters(shape.node))) if Parameter in kinds else (),
+        tuple(sorted({one.name for one in lists if isinstance(one, Parameter)})),
         SEARCH in [node.name for node in nodes if isinstance(node, Function)],
     )
 

@@ -128,6 +128,39 @@ def test_a_filled_plan_equals_one_made_for_its_values(
     assert asking.outcome(with_parameters, values[:count]) == expected
 
 
+def _list(*values):
+    return query_pb2.ParameterList(elements=map(_parameter, values))
+
+
+SEARCHES = (
+    "SELECT n FROM c WHERE {} = ANY($1) AND s > $2 LIMIT 5",
+    "SELECT count(*) FROM c WHERE NOT {} IN $1 OR s = $2",
+    "SELECT $1, {} = ANY($1) FROM c WHERE list_contains($1, n) AND lower(s) = $2",
+    "SELECT s FROM c WHERE n IN ($1) AND o.p IN (SELECT s FROM c WHERE {} = ANY($1) AND s = $2)",
+)
+
+
+@pytest.mark.parametrize("statement", SEARCHES)
+def test_a_plan_filled_with_a_list_equals_one_made_for_it(asking, statement, monkeypatch):
+    null, times = query_pb2.Parameter(null_value=True), ["2024-01-01", "2024-01-02 10:00:00"]
+    lists = [(1, 2), (3, 3), (4,), ("a", "it's"), ("12", "x"), times, (), (1, null), (1, "a")]
+    cases = [(column, _list(*one)) for column in ("n", "s", "t", "n + 1") for one in lists]
+    cases += [("s", "text"), ("n", _list(_list(1, 2)))]
+    shared = [asking.outcome(statement.format(column), [one, "x"]) for column, one in cases]
+    asking.statements.prepared.clear()
+    monkeypatch.setattr("aggregator.planning.statement_cache._ELEMENTS_MAX", 0)
+    for (column, one), outcome in zip(cases, shared, strict=True):
+        assert asking.outcome(statement.format(column), [one, "x"]) == outcome, (column, one)
+
+
+@pytest.mark.parametrize("test", ["n = ANY(?)", "n IN ?", "list_contains(?, n)"])
+def test_lists_of_one_length_share_a_plan(asking, test):
+    asking.statements.prepared.clear()
+    plans = [asking.outcome(f"FROM c WHERE {test}", [_list(n, n + 1, 7)]) for n in range(10, 15)]
+    assert len({*map(repr, plans)}) == 5
+    assert asking.statements.prepared.count_entries() == 2, "the statement with elements, its plan"
+
+
 @pytest.mark.parametrize("column", ["n", "f", "s", "t"])
 def test_a_filled_plan_equals_one_made_for_its_decimals_and_times(asking, column):
     times = ["2024-01-01", "2024-01-01 10:00:00.123456", "2024-01-01 10:00:00+02", "2024-02-30"]
@@ -220,5 +253,5 @@ def test_plans_for_long_lists_are_not_cached(asking: Asking) -> None:
         assert isinstance(plan, Plan)
         assert len(plan.reads[0].fragment.terms[1].values_json) == 20_000
     assert asking.statements.prepared.count_entries() == 0
-    plan_for(range(3))
+    plan_for(range(2_000))
     assert asking.statements.prepared.count_entries() == 1
