@@ -47,6 +47,8 @@ A state begins with a count. A sum of integers has that of their upper and of th
 KEYS_MAX: Final = 6
 CALLS_MAX: Final = 16
 GROUPS_MAX: Final = 1 << 15
+STRINGS_MAX: Final = 1 << 12
+"""Each is copied and hashed here. The kernels group more of them faster, by their codes."""
 TEXT_BYTES_MAX: Final = 1 << 22
 _SLOT_BITS: Final = 16
 _SLOTS: Final = 1 << _SLOT_BITS
@@ -55,7 +57,7 @@ GROUP_SLOTS: Final = 0
 STRING_SLOTS: Final = GROUP_SLOTS + _SLOTS
 _MEMO: Final = STRING_SLOTS + _SLOTS
 STRING_OFFSETS: Final = _MEMO + 2 * _MEMO_ENTRIES
-_VECTORS: Final = STRING_OFFSETS + GROUPS_MAX + 1
+_VECTORS: Final = STRING_OFFSETS + STRINGS_MAX + 1
 TEXT: Final = _VECTORS + (KEYS_MAX + 4 + 2 * CALLS_MAX) * BATCH_ROWS
 TABLE: Final = TEXT + TEXT_BYTES_MAX // 8
 MEMORY_WORDS: Final = TABLE + GROUPS_MAX * (KEYS_MAX + 1 + CALLS_MAX * STATE_WORDS)
@@ -92,7 +94,7 @@ def _string_number(run: Pointer, grouping: Number, cursor: Number, row: Number) 
             if byte == length:
                 return slots[slot]
         slot = slot + 1 & _SLOTS - 1
-    if count == GROUPS_MAX:
+    if count == STRINGS_MAX:
         return np.int64(-1)
     slots[slot] = run[grouping + STRINGS] = count + 1
     offsets[count + 1] = begin + length

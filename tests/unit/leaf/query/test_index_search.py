@@ -398,3 +398,13 @@ def test_selective_queries_make_few_calls_with_6_segments_and_with_60(tmp_path, 
     few, many = np.array(counts)
     assert (few <= [*SIX.values()]).all(), few
     assert (many <= few + 5).all(), many
+
+
+@pytest.mark.parametrize(("users", "is_one_pass"), [(4_096, True), (4_097, False)])
+def test_the_kernels_group_many_different_strings(tmp_path, users, is_one_pass):
+    sql = "select word, count(*) from c where kind = 'a' group by word"
+    with asked_shard(tmp_path) as shard:
+        shard.push([{"kind": "ab"[n % 2], "word": f"w{n // 2 % users}"} for n in range(20_000)])
+        counts = shard.ask(sql, defers_builds=True)
+    assert (len(counts), sum(count for _, count in counts)) == (users, 10_000)
+    assert (shard.scan.operators[-1] == ONE_PASS) == is_one_pass
