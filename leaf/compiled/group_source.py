@@ -19,6 +19,7 @@ from leaf.compiled.value_source import (
     FORM,
     MISSED,
     PART,
+    has_many_strings,
     open_column,
     read_numbers,
     sort_key,
@@ -49,6 +50,8 @@ CALLS_MAX: Final = 16
 GROUPS_MAX: Final = 1 << 15
 STRINGS_MAX: Final = 1 << 12
 """Each is copied and hashed here. The kernels group more of them faster, by their codes."""
+_ROWS_OF_MANY_STRINGS_MAX: Final = 4 * STRINGS_MAX
+"""If a column has many strings, more of its rows seldom stay within STRINGS_MAX."""
 TEXT_BYTES_MAX: Final = 1 << 22
 _SLOT_BITS: Final = 16
 _SLOTS: Final = 1 << _SLOT_BITS
@@ -251,6 +254,17 @@ def _accumulate(
             states[start] += valid[at]
 
 
+def expects_many_strings(run: Pointer, grouping: Number, part: Number, rows: Number) -> Any:
+    """True if so many rows would probably exceed STRINGS_MAX. Reads no page of them."""
+    for key in range(run[grouping + KEYS] if rows > _ROWS_OF_MANY_STRINGS_MAX else 0):
+        cursor = grouping + HEAD_WORDS + key * INPUT_WORDS
+        if run[cursor + FUNCTION] == STRING:
+            open_column(run, cursor, part, run[cursor + SOURCE])
+            if has_many_strings(run, cursor):
+                return True
+    return False
+
+
 def add_to_groups(
     run: Pointer, grouping: Number, part: Number, rows_address: Number, count: Number
 ) -> Any:
@@ -280,6 +294,6 @@ def add_to_groups(
 
 HELPERS: Final = (
     *(_memory, _vector, _string_number, _read_strings, _count_steps, _read_keys),
-    *(_read_argument, _find_groups, _accumulate, add_to_groups),
+    *(_read_argument, _find_groups, _accumulate, expects_many_strings, add_to_groups),
 )
 """The functions that loops call."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 import numpy as np
 
 from alder_common.compiled.interpreter import bytes_at, words_at
-from leaf.compiled.group_source import add_to_groups
+from leaf.compiled.group_source import add_to_groups, expects_many_strings
 from leaf.compiled.hidden_source import drop_hidden
 from leaf.compiled.index_source import (
     FINGERPRINTS,
@@ -487,6 +487,8 @@ def _search_part(run: Pointer, part: Number) -> Number:
         in_zones = _zone_rows(run, part, rows, np.int64(0))
         if in_zones < count:
             chosen, count = np.int64(_BY_ZONES), in_zones
+    if run[ESTIMATES] and expects_many_strings(run, run[GROUPING], part, run[COUNTED] + count):
+        return np.int64(TOO_MANY)
     if run[ESTIMATES] or run[MISSED] > before:
         run[COUNTED] += 0 if run[MISSED] else count
         return np.int64(0)

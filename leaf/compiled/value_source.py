@@ -336,6 +336,13 @@ def _terms_page(run: Pointer, cursor: Number) -> Number:
     return run[cursor + TERMS_PAGE]
 
 
+def has_many_strings(run: Pointer, cursor: Number) -> Any:
+    """True if a segment's column has more different strings than a page of a dictionary."""
+    if run[cursor + FORM] == CODES:
+        return _terms_page(run, cursor) > 0
+    return run[cursor + PAGE_ROWS] > 0 and run[cursor + ROWS] > TERMS_PER_PAGE
+
+
 def text_of(
     run: Pointer, cursor: Number, place: Number, in_list: Any, target: Number, room: Number
 ) -> Number:
@@ -437,6 +444,7 @@ def _span(
 HELPERS: Final = (
     *(note_miss, fail, part_word, entry, described, open_column, block_of, _open_page, _turn),
     *(_index_of, _bit, little_endian, _int32, _place_of, number_of, is_ascending, sort_key),
-    *(first_from, read_numbers, _gather, _terms_page, text_of, list_of, elements_of, _span),
+    *(first_from, read_numbers, _gather, _terms_page, has_many_strings, text_of, list_of),
+    *(elements_of, _span),
 )
 """The functions that loops call."""

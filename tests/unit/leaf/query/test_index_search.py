@@ -408,3 +408,16 @@ def test_the_kernels_group_many_different_strings(tmp_path, users, is_one_pass):
         counts = shard.ask(sql, defers_builds=True)
     assert (len(counts), sum(count for _, count in counts)) == (users, 10_000)
     assert (shard.scan.operators[-1] == ONE_PASS) == is_one_pass
+
+
+@pytest.mark.parametrize("repeats", [1, 4])
+@pytest.mark.parametrize(("rows", "is_one_pass"), [(16_384, True), (16_385, False)])
+def test_many_rows_of_a_column_with_many_strings_are_not_tried(
+    tmp_path, repeats, rows, is_one_pass
+):
+    sql = "select word, count(*) from c where kind = 'a' group by word"
+    others = [{"kind": "b", "word": f"w{n // repeats}"} for n in range(40_000)]
+    with asked_shard(tmp_path) as shard:
+        shard.push([{"kind": "a", "word": "w0"}] * rows + others, seal=True)
+        assert shard.ask(sql, defers_builds=True) == [("w0", rows)]
+    assert (shard.scan.operators[-1] == ONE_PASS) == is_one_pass
