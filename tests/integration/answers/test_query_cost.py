@@ -248,6 +248,7 @@ def test_a_range_of_time_decodes_only_the_pages_at_its_ends(loaded, truth, monke
     masks = calls_of(monkeypatch, filters, "_mask_by_zones")
     with lowered_limits(), serving(loaded) as server, monkeypatch.context() as patch:
         patch.setattr("leaf.query.kernel_choice.BUILT_ROWS_MAX", ROWS)
+        patch.setattr("leaf.query.lookup._WINDOW_ROWS_MAX", 0)  # As if the ranges were large.
         for where in [
             "seen BETWEEN '2026-01-09' AND '2026-01-14 07:00'",
             "id > 8191 AND id <= 49152",
