@@ -24,6 +24,9 @@ from leaf.shard.shard import Shard
 logger = logging.getLogger(__name__)
 _POLL_S: Final = 0.05
 _COLLECT_S: Final = 3.0
+_COLLECT_RARELY_S: Final = 20.0
+_PAUSED_SHARE_MAX: Final = 0.001
+"""A collection pauses all threads, so without a purge it may take only this share of the time."""
 
 
 @dataclass(slots=True)
@@ -82,15 +85,20 @@ class Purger:
 
 
 async def release_snapshots_forever(shards: Callable[[], Mapping[ShardKey, ServedShard]]) -> None:
-    """Runs Python's garbage collector regularly while one of the shards is being purged.
+    """Runs Python's garbage collector regularly, and often while a shard is being purged.
 
-    The exception of a failed query can hold old segments in a reference cycle, which an idle
-    process would never collect.
+    The exception of a failed query can hold old segments in a reference cycle, and so their files
+    and objects. A process whose memory does not grow would never collect it.
     """
+    due_s = time.monotonic() + _COLLECT_RARELY_S
     while True:
         await asyncio.sleep(_COLLECT_S)
-        if any(one.view.erasures.needs_purge for one in shards().values()):
+        is_due = time.monotonic() >= due_s
+        if is_due or any(one.view.erasures.needs_purge for one in shards().values()):
+            before_s = time.thread_time()
             gc.collect()
+            rest_s = (time.thread_time() - before_s) / _PAUSED_SHARE_MAX
+            due_s = time.monotonic() + max(rest_s, _COLLECT_RARELY_S)
 
 
 def _links_to(replica: Path) -> list[Path]:

@@ -193,6 +193,26 @@ def test_kills_and_faults_leave_no_wrong_result_no_lost_object_and_no_orphan(tmp
         assert "leaf.node.repair" not in (tmp_path / "serve.log").read_text()
 
 
+def test_failed_queries_do_not_keep_merged_segments_pinned(tmp_path, proxy):
+    with serving(tmp_path, proxy.store.location) as (_, connection):
+        fill(connection)
+        read = pinned(proxy.store)
+        proxy.fault = lambda _, path: Fault.THROTTLED if "/segments/" in path else Fault.NONE
+
+        def fails():
+            try:
+                connection.execute("SELECT n, s FROM t WHERE k = 3 OR s = 'a'").fetchall()
+            except alder.Error as error:
+                return error.reason.name == "UNAVAILABLE"
+
+        eventually(fails, "a failure")
+        proxy.fault = lambda *_: Fault.NONE
+        for begin in (ROWS, 2 * ROWS):
+            token = connection.append("t", map(document, range(begin, begin + ROWS)))
+            connection.execute("SELECT count(*) FROM t", min_positions=token).fetchall()
+        eventually(lambda: not read <= pinned(proxy.store), "the release", FileNotFoundError)
+
+
 def test_ingest_and_local_queries_go_on_while_the_store_hangs(tmp_path, proxy):
     with serving(tmp_path, proxy.store.location) as (_, connection):
         fill(connection, key_path="n")
