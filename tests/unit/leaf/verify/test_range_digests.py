@@ -129,7 +129,7 @@ def test_a_replica_built_up_to_a_cut_matches_one_that_has_moved_past_it(
     serving = Replica(tmp_path / "a", model, chance)
     asked = [Range(("log", s), n, n + 9) for s in (0, 1) for n in range(0, 200, 9)]
     compared = deaths = 0
-    for place in range(16):
+    for place in range(20):
         for _ in range(3):
             serving.step()
         cut = [max(0, end - chance.randrange(9)) for end in serving.positions]
