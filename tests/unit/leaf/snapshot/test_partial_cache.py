@@ -130,10 +130,10 @@ def test_a_partial_that_saves_nothing_is_not_cached() -> None:
 
 def test_cached_partials_stay_within_their_budget() -> None:
     partials = PartialCache(1_000 + 3 * ENTRY_BYTES)
-    for number in range(10):
-        partials.put(number, object(), 300)
+    for key in "abcdefghij":  # An integer could share a read flag with another test's page.
+        partials.put(key, object(), 300)
     assert partials.size == 900 + 3 * ENTRY_BYTES
-    assert [number for number in range(10) if partials.get(number) is not None] == [7, 8, 9]
+    assert [key for key in "abcdefghij" if partials.get(key) is not None] == ["h", "i", "j"]
     partials.put("too large", object(), partials.size_max + 1)
     assert partials.get("too large") is None
 
