@@ -228,7 +228,9 @@ class EmbeddedLog:
         spec = TopicSpec(request.topic, self._new_id(), request.partitions, request.retention_ms)
         topic = await self.exclusively(self._writes.create, spec)
         return log_pb2.CreateTopicResponse(
-            topic_id=str(topic.spec.topic_id), partitions=topic.spec.partitions
+            topic_id=str(topic.spec.topic_id),
+            partitions=topic.spec.partitions,
+            time_us=self.now_us(),
         )
 
     async def delete_topic(

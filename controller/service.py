@@ -90,6 +90,7 @@ class Controller(CollectionRequests, AlertRequests):
         for one in [one for one in self.snapshot.collections.values() if not one.topic]:
             await self._grow_log(one, len(one.source(LOG_SOURCE).partitions))
         await guard.start()
+        self._loops.supervise("clock records", self.retention_clock.run_forever)
 
     def ask_about_sources(self, reach: SourceReach) -> None:
         """Sets the service that checks whether Kafka topics and files still have all their records.

@@ -18,6 +18,7 @@ from aggregator.commands.writes.delete import Delete
 from aggregator.commands.writes.drop import Drop
 from aggregator.commands.writes.insert import Insert
 from aggregator.commands.writes.rename import Rename
+from aggregator.commands.writes.set_options import SetOptions
 from aggregator.commands.writes.update import Update
 from aggregator.execution.log_snapshot import SNAPSHOT
 from aggregator.execution.model import Run
@@ -31,6 +32,7 @@ from alder.common_errors import invalid, transaction_error, unsupported
 from alder.conversion import log_records
 from alder.sql.tokens import name_of, tokens
 from alder.v1.log_pb2 import AppendRequest
+from alder_common.records.clock_records import CLOCK
 from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import MARKER
 from alder_common.rpc.caller import IDENTITY, note_action, note_names
@@ -43,6 +45,7 @@ _IRREVERSIBLE: Final[dict[type, str]] = {
     CreateAlert: "CREATE ALERT",
     DropAlert: "DROP ALERT",
     SetReplicas: "SET REPLICAS",
+    SetOptions: "ALTER TABLE ... SET",
 }
 _RUNNING_CLOCK: Final = re.compile(r"(clock|statement)_timestamp", re.IGNORECASE)
 """Unlike now(), these go on during a transaction. A statement has only one clock."""
@@ -71,7 +74,10 @@ async def run_in_session(
         async with session.implicit(run.deadline_s, warnings):
             answer = await work()
         return replace(answer, warnings=[*answer.warnings, *warnings])
-    elif isinstance(command, Erase | SetReplicas) and command.name in session.catalog.temporary:
+    elif (
+        isinstance(command, Erase | SetReplicas | SetOptions)
+        and command.name in session.catalog.temporary
+    ):
         raise unsupported(f"{_IRREVERSIBLE[type(command)]} does not work on a temporary table")
     return await work()
 
@@ -120,7 +126,7 @@ async def stage_records(session: Session, server: Server, sent: AppendRequest) -
     transaction.check_writable()
     collection = await server.queries.collection(sent.topic)
     message = AppendRequest(partition=-1, records=log_records.as_arrow(sent).records)
-    if MARKER in message.records or ERASURE in message.records:
+    if any(marker in message.records for marker in (MARKER, ERASURE, CLOCK)):
         raise invalid("a transaction takes only documents; use DELETE to delete rows")
     if message.records and (records := log_records.decode(message.records).num_rows):
         message.commit.inspects = True

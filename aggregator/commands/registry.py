@@ -30,6 +30,7 @@ from aggregator.commands.writes import (
     export,
     insert,
     rename,
+    set_options,
     update,
 )
 from alder.common_errors import unsupported
@@ -48,6 +49,7 @@ _PARSERS: Final[Sequence[Parse]] = (
     create.parse,
     add_columns.parse,
     rename.parse,
+    set_options.parse,
     drop.parse,
     export.parse,
     describe.parse,

@@ -21,6 +21,7 @@ from aggregator.commands.writes.drop import Drop
 from aggregator.commands.writes.export import Export
 from aggregator.commands.writes.insert import Insert
 from aggregator.commands.writes.rename import Rename
+from aggregator.commands.writes.set_options import SetOptions
 from aggregator.commands.writes.update import Update
 from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
@@ -83,6 +84,8 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
         case Rename(name, new_name):
             # The caller may have more privileges on the new name, and so could read the rows.
             return [(Right.DEFINE, name), (Right.QUERY, name), (Right.DEFINE, new_name)]
+        case SetOptions(name=name):
+            return [(Right.DEFINE, name)]
         case SetReplicas(name=name):
             return [(Right.OPERATE, name)]
         case CheckIndex(name=name):

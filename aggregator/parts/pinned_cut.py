@@ -146,7 +146,7 @@ def _hash_definition(collection: Collection) -> int:
     return _hash(
         collection.collection_id,
         collection.restore_id,
-        collection.settings.retain_us,
+        collection.settings.first_periods.retain_us,
         [(one.name, one.sql_type) for one in collection.settings.columns],
         [(one.name, one.sql_type, one.labels, one.default) for one in table.columns],
         collection.lost_objects,

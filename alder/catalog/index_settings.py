@@ -15,6 +15,7 @@ A setting is written ``PATH=KIND``, with one of these kinds:
 A path may have several of the kinds that add an index, or else one setting.
 """
 
+import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -63,6 +64,11 @@ def wanted_kind(settings: Iterable[IndexSetting], path: str) -> str:
     Several kinds are joined by commas.
     """
     return ",".join(setting.kind for setting in settings if setting.path == path) or AUTO
+
+
+def settings_digest(settings: Iterable[IndexSetting]) -> int:
+    """Tells the settings with which a segment was built from others. It is 0 for none."""
+    return zlib.crc32("\n".join(sorted(map(str, settings))).encode())
 
 
 def with_index_settings(

@@ -21,6 +21,7 @@ from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
 from alder.catalog.positions import PositionVector
 from alder.catalog.proto_fields import from_message, to_message
+from alder.catalog.retention import Periods, RetentionState
 from alder.catalog.shards import Replica, ReplicaState
 from alder.catalog.shards import Shard as Shard
 from alder.catalog.sources import Source
@@ -36,8 +37,6 @@ RULES_NEWEST: Final = 10
 """The version of today's rules: the last step in :mod:`upgrade.steps`."""
 COLUMNS_MAX: Final = 1_600
 """The maximum number of declared columns of a collection."""
-HISTORY_SHARE: Final = 8
-"""If ``history`` is not set, it is 1/N of the retention period."""
 DEBEZIUM_DELETED: Final = "__deleted"
 """The deletion flag in rows that the connector has already unwrapped from Debezium envelopes."""
 _NEXT: Final = "#next"
@@ -79,7 +78,7 @@ class DeclaredColumn:
 
 @dataclass(frozen=True, slots=True)
 class CollectionSettings:
-    """How a collection stores its documents. Only a rebuild can change these settings.
+    """How a collection stores its documents. The periods, indexes and columns can change in place.
 
     - ``cluster_by_paths``: the fields by which rows are sorted on disk; empty for log order.
     - ``indexes``: index settings for fields that should not get the default index.
@@ -93,9 +92,10 @@ class CollectionSettings:
     - ``columns``: the columns of CREATE TABLE, which apply to INSERT, UPDATE and COPY.
     - ``time_zone``: the zone of event times that have none, such as Europe/Berlin; empty for UTC.
     - ``index_name``: the shipper's index that created the collection, or first wrote its keys.
+    - ``retention``: the past of the two periods. The server sets it.
+    - ``has_changed_indexes``: ``indexes`` was changed in place. The server sets it.
 
-    ``retain_us`` and ``history_us`` are in microseconds, counted back from the newest time in the
-    log. The following settings need a collection with a key:
+    The following settings need a collection with a key:
 
     - ``version_path``: the field with a document's version. The highest version of a key wins,
       instead of the last document in the log.
@@ -118,11 +118,33 @@ class CollectionSettings:
     columns: tuple[DeclaredColumn, ...] = ()
     time_zone: str = ""
     index_name: str = ""
+    retention: RetentionState = field(default_factory=RetentionState)
+    has_changed_indexes: bool = False
+
+    @property
+    def periods(self) -> Periods:
+        """The retention, and the history that applies."""
+        return Periods.effective(self.retain_us, self.history_us)
+
+    @property
+    def first_periods(self) -> Periods:
+        """The periods before any change in place."""
+        return self.retention.first_periods(self.periods)
 
     @property
     def effective_history_us(self) -> int:
         """How far back queries with ``AS OF`` can read; 0 if there is no limit."""
-        return self.history_us or self.retain_us // HISTORY_SHARE
+        return self.periods.history_us
+
+    @property
+    def expires_rows(self) -> bool:
+        """True if it has a retention, or had one."""
+        return self.retain_us > 0 or self.retention.expired_before_us is not None
+
+    @property
+    def removes_rows(self) -> bool:
+        """True if its history has a limit, or had one, so that leaves may lack old rows."""
+        return self.effective_history_us > 0 or self.retention.history_from_us > 0
 
     @property
     def converts_records(self) -> bool:
@@ -138,6 +160,7 @@ class CollectionSettings:
             columns=tuple(from_message(DeclaredColumn, one) for one in message.columns),
             cluster_by_paths=tuple(message.cluster_by_paths),
             indexes=tuple(IndexSetting(entry.path, entry.kind) for entry in message.indexes),
+            retention=RetentionState.from_proto(message.retention),
         )
 
     def to_proto(self) -> catalog_pb2.CollectionSettings:
@@ -149,6 +172,7 @@ class CollectionSettings:
             indexes=[
                 catalog_pb2.IndexSetting(path=entry.path, kind=entry.kind) for entry in self.indexes
             ],
+            retention=self.retention.to_proto(),
         )
 
 

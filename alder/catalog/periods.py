@@ -9,7 +9,10 @@ _MICROS: Final = {
     "hour": 3_600_000_000,
     "day": 86_400_000_000,
     "week": 7 * 86_400_000_000,
+    "month": 1_461 * 86_400_000_000 // 48,
+    "year": 1_461 * 86_400_000_000 // 4,
 }
+"""A year has 365.25 days, and a month a twelfth of that. The letter m stands for minutes."""
 _PERIOD: Final = re.compile(r"\s*(\d{1,9})\s*([a-z]+?)s?\s*\Z", re.IGNORECASE)
 PERIOD_US_MAX: Final = 1_000 * 366 * _MICROS["day"]
 
@@ -21,8 +24,8 @@ def parse_period(text: str) -> int:
     found = [micros for name, micros in _MICROS.items() if unit in {name, name[0]}]
     if match is None or not found:
         raise ValueError(
-            f"{text!r} is not a period; give a number of seconds, minutes, hours, days or weeks, "
-            "such as '30 days'"
+            f"{text!r} is not a period; give a number of seconds, minutes, hours, days, weeks, "
+            "months or years, such as '30 days'"
         )
     period_us = int(match[1]) * found[0]
     if period_us > PERIOD_US_MAX:

@@ -288,7 +288,7 @@ class IndexSetting(_message.Message):
     def __init__(self, path: _Optional[str] = ..., kind: _Optional[str] = ...) -> None: ...
 
 class CollectionSettings(_message.Message):
-    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone", "index_name")
+    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone", "index_name", "retention", "has_changed_indexes")
     CLUSTER_BY_PATHS_FIELD_NUMBER: _ClassVar[int]
     RETAIN_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_US_FIELD_NUMBER: _ClassVar[int]
@@ -302,6 +302,8 @@ class CollectionSettings(_message.Message):
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
     INDEX_NAME_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_FIELD_NUMBER: _ClassVar[int]
+    HAS_CHANGED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     cluster_by_paths: _containers.RepeatedScalarFieldContainer[str]
     retain_us: int
     history_us: int
@@ -315,7 +317,29 @@ class CollectionSettings(_message.Message):
     columns: _containers.RepeatedCompositeFieldContainer[DeclaredColumn]
     time_zone: str
     index_name: str
-    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ..., index_name: _Optional[str] = ...) -> None: ...
+    retention: RetentionState
+    has_changed_indexes: bool
+    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ..., index_name: _Optional[str] = ..., retention: _Optional[_Union[RetentionState, _Mapping]] = ..., has_changed_indexes: _Optional[bool] = ...) -> None: ...
+
+class RetentionState(_message.Message):
+    __slots__ = ("created_us", "lineage", "first_change_us", "first_retain_us", "first_history_us", "expired_before_us", "history_from_us", "limited_since_us")
+    CREATED_US_FIELD_NUMBER: _ClassVar[int]
+    LINEAGE_FIELD_NUMBER: _ClassVar[int]
+    FIRST_CHANGE_US_FIELD_NUMBER: _ClassVar[int]
+    FIRST_RETAIN_US_FIELD_NUMBER: _ClassVar[int]
+    FIRST_HISTORY_US_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_BEFORE_US_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FROM_US_FIELD_NUMBER: _ClassVar[int]
+    LIMITED_SINCE_US_FIELD_NUMBER: _ClassVar[int]
+    created_us: int
+    lineage: int
+    first_change_us: int
+    first_retain_us: int
+    first_history_us: int
+    expired_before_us: int
+    history_from_us: int
+    limited_since_us: int
+    def __init__(self, created_us: _Optional[int] = ..., lineage: _Optional[int] = ..., first_change_us: _Optional[int] = ..., first_retain_us: _Optional[int] = ..., first_history_us: _Optional[int] = ..., expired_before_us: _Optional[int] = ..., history_from_us: _Optional[int] = ..., limited_since_us: _Optional[int] = ...) -> None: ...
 
 class DeclaredColumn(_message.Message):
     __slots__ = ("name", "sql_type", "required", "length_max")
@@ -765,6 +789,26 @@ class AddColumnsResponse(_message.Message):
     revision: int
     rebuild_id: int
     def __init__(self, revision: _Optional[int] = ..., rebuild_id: _Optional[int] = ...) -> None: ...
+
+class AlterCollectionRequest(_message.Message):
+    __slots__ = ("collection", "retain_us", "history_us", "indexes")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    RETAIN_US_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_US_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    retain_us: int
+    history_us: int
+    indexes: _containers.RepeatedCompositeFieldContainer[IndexSetting]
+    def __init__(self, collection: _Optional[str] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ...) -> None: ...
+
+class AlterCollectionResponse(_message.Message):
+    __slots__ = ("revision", "position")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    position: _common_pb2.PositionVector
+    def __init__(self, revision: _Optional[int] = ..., position: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class DropCollectionRequest(_message.Message):
     __slots__ = ("name", "keep_readers", "cascade")

@@ -19,12 +19,14 @@ class CreateTopicRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partitions: _Optional[int] = ..., retention_ms: _Optional[int] = ...) -> None: ...
 
 class CreateTopicResponse(_message.Message):
-    __slots__ = ("topic_id", "partitions")
+    __slots__ = ("topic_id", "partitions", "time_us")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
     topic_id: str
     partitions: int
-    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[int] = ...) -> None: ...
+    time_us: int
+    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class DeleteTopicRequest(_message.Message):
     __slots__ = ("topic",)

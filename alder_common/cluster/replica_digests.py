@@ -24,7 +24,7 @@ def totals_compare(collection: Collection) -> bool:
     totals. Likewise, an erasure can't subtract a row that is already removed. Digests of the
     currently stored rows can always be compared.
     """
-    removes_rows = collection.settings.retain_us or collection.settings.history_us
+    removes_rows = collection.settings.removes_rows
     return not (removes_rows and (collection.next_shard or collection.erasures))
 
 

@@ -135,6 +135,10 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: erasure_pb2.EraseRequest, timeout_s: float | None = None
     ) -> erasure_pb2.EraseResponse: ...
 
+    async def alter_collection(
+        self, request: catalog_pb2.AlterCollectionRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.AlterCollectionResponse: ...
+
     async def claim_index(
         self, request: catalog_pb2.ClaimIndexRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ClaimIndexResponse: ...

@@ -20,6 +20,7 @@ from alder.common_errors import conflict, invalid
 from alder.conversion import arrow_ipc, log_records
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
+from alder_common.records.clock_records import CLOCK
 from alder_common.records.erasures import ERASED, ERASURE
 from alder_common.records.row_deletions import MARKER, RowDeletion, decode_truncation
 from alder_log import key_hashes
@@ -120,10 +121,34 @@ class Conditions:
             raise conflict(f"another commit has changed {name} since it was read")
         for partition in topic.partitions if self._read_numbers else ():
             await self._check_records(partition)
-        if (ends := self._final_ends) is not None and any(
-            partition.bounds.end != ends.get(partition.number, 0) for partition in topic.partitions
-        ):
-            raise conflict(f"another write has changed {name} since it was read")
+        if (ends := self._final_ends) is not None:
+            for partition in topic.partitions:
+                if not await self._has_only_clock_records(partition, ends.get(partition.number, 0)):
+                    raise conflict(f"another write has changed {name} since it was read")
+
+    async def _has_only_clock_records(self, partition: Partition, offset: int) -> bool:
+        """Clock records arrive all the time, so a long statement could never commit otherwise."""
+        end = partition.bounds.end
+        while partition.bounds.begin <= offset < end:
+            values = arrow_ipc.from_bytes(await self._read(partition, offset))[log_records.VALUE]
+            if not pc.all(pc.starts_with(values, CLOCK)).as_py():
+                return False
+            offset += len(values)
+        return end <= offset <= partition.bounds.end
+
+    async def _read(self, partition: Partition, offset: int) -> bytes | memoryview:
+        name = self._topic.spec.name
+        request = log_pb2.ReadRequest(
+            topic=name, partition=partition.number, offset=offset, size_bytes_max=_READ_BYTES
+        )
+        try:
+            return (await self._log.read(request)).records
+        except AlderError as error:
+            if error.reason is not Reason.OUT_OF_RANGE:
+                raise
+            raise conflict(
+                f"the log of {name} no longer has the records that came after it was read"
+            ) from error
 
     def _forbid_records_after(self, ends: dict[int, int]) -> None:
         earlier = ends if self._final_ends is None else self._final_ends
@@ -149,17 +174,7 @@ class Conditions:
         if read_ends.min() < self._topic.truncated_until.get(number, 0):
             raise conflict(f"{spec.name} was truncated since it was read")
         while (offset := self._checked[number]) < end:
-            request = log_pb2.ReadRequest(
-                topic=spec.name, partition=number, offset=offset, size_bytes_max=_READ_BYTES
-            )
-            try:
-                data = (await self._log.read(request)).records
-            except AlderError as error:
-                if error.reason is not Reason.OUT_OF_RANGE:
-                    raise
-                raise conflict(
-                    f"the log of {spec.name} no longer has the records that came after it was read"
-                ) from error
+            data = await self._read(partition, offset)
             is_brief = len(data) <= _BRIEF_BYTES and self._unsorted_bytes <= _BRIEF_BYTES
             records = arrow_ipc.from_bytes(data)
             if not (is_brief and self._check_plain_keys(records, offset, read_ends)):
@@ -193,7 +208,7 @@ class Conditions:
         name, values = self._topic.spec.name, records[log_records.VALUE]
         offsets = np.arange(first_offset, first_offset + records.num_rows)
         is_special = np.zeros(len(values), np.bool_)
-        for marker in (MARKER, ERASURE, ERASED):
+        for marker in (MARKER, ERASURE, ERASED, CLOCK):
             is_special |= pc.starts_with(values, marker).to_numpy()
         specials = values.filter(is_special).to_pylist()
         for value, offset in zip(specials, offsets[is_special], strict=True):

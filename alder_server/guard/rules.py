@@ -11,6 +11,7 @@ from alder.auth.model import ADMIN, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.common_errors import forbidden
 from alder.v1 import alert_pb2, catalog_pb2, cluster_pb2, log_pb2
+from alder_common.records.clock_records import CLOCK
 from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import MARKER
 from alder_common.rpc.caller import note_action
@@ -64,6 +65,8 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
         caller.require(Right.DELETE, name)
     if any(ERASURE in one for one in contents):
         raise forbidden("only the server may append erasure records; use ERASE")
+    if any(CLOCK in one for one in contents):
+        raise forbidden("only the server may append clock records; use ALTER TABLE ... SET")
 
 
 def _producer(caller: Identity, name: str, request: log_pb2.ProducerRequest) -> None:
@@ -194,6 +197,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.CreateCollection": Rule(_create, "name", is_change=True),
     "Catalog.DropCollection": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.AddColumns": Rule(_needs(DEFINE), "collection", is_change=True),
+    "Catalog.AlterCollection": Rule(_needs(DEFINE), "collection", is_change=True),
     "Catalog.EditCatalog": ANY_USER,  # The controller checks the privileges for each edit.
     "Catalog.KeepPrivate": ANY_USER,
     "Catalog.Define": Rule(_define, "name", is_change=True),

@@ -148,11 +148,11 @@ class ShardComparison:
 
         Returns false if the rebuild can't determine which rows were replaced or deleted. Also
         returns false if only a sample of offsets was rebuilt and the collection has a retention
-        period. In that case, the newest row determines which rows have expired, and the sample may
-        not include that row.
+        period. In that case, the newest clock record determines which rows have expired, and the
+        sample may not include it.
         """
         sampled = bool(self.coverage.sampled) and not self.coverage.whole
-        return self.coverage.deaths and not (sampled and self.collection.settings.retain_us)
+        return self.coverage.deaths and not (sampled and self.collection.settings.expires_rows)
 
     async def _digests(
         self, ranges: Sequence[Range], rows: bool = False

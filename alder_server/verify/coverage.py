@@ -116,7 +116,7 @@ def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
     retention or history limit), or builds documents on earlier ones, nothing is compared.
     """
     kept = collection.settings
-    if kept.history_us or kept.retain_us or collection.builds_on_earlier:
+    if kept.removes_rows or collection.builds_on_earlier:
         what = "the documents" if collection.builds_on_earlier else "which rows have expired"
         why = f"the records that determine {what} can't be compared"
         refusal = Refusal("all rows", why)

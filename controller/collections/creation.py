@@ -15,6 +15,7 @@ from alder.catalog.model import (
     LogTrimming,
     Snapshot,
 )
+from alder.catalog.retention import RetentionState
 from alder.catalog.source_kinds import kind_of
 from alder.catalog.table_copy import TableCopy
 from alder.catalog.time_paths import stored_time_path
@@ -75,7 +76,12 @@ def created(
         key_path=request.key_path,
         time_path=stored_time_path(request.time_path),
         shard_by_path=request.shard_by_path,
-        settings=replace(kept, time_zone=checked_zone(kept.time_zone)),
+        settings=replace(
+            kept,
+            time_zone=checked_zone(kept.time_zone),
+            retention=RetentionState(created_us=topic.time_us if kept.retain_us else 0),
+            has_changed_indexes=False,
+        ),
         sources=requests.sources(
             request.source_urls, topic.topic_id, topic.partitions, request.within
         ),

@@ -188,7 +188,7 @@ def _versions(shard: Shard, keys: list[str], check: Callable[[], None]) -> tuple
         check()
         found += KeyHistory.of(key_map.decode(entry), view.tombstones).row_ids
     # Expiry can break the chain of tombstones that leads to a stored row.
-    if found and view.log_time.step_us:
+    if found and view.log_time.removes_rows:
         found += _with_keys(view, keys, check)
     return view, np.setdiff1d(np.asarray(found, np.int64), view.erasures.hidden)
 

@@ -152,7 +152,7 @@ def positions_response(
                 opening=shards[key].opening,
                 incomplete=missing[key],
                 rewrites=view.rows_redriven + view.erasures.applied_until,
-                only_appended=not (len(view.tombstones) or view.log_time.retain_us),
+                only_appended=not (len(view.tombstones) or view.log_time.expires_rows),
                 leader_epochs=[
                     leaf_pb2.LeaderEpoch(source=source, partition=number, leader_epoch=epoch)
                     for (source, number), epoch in view.leader_epochs.items()

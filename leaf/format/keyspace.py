@@ -8,7 +8,7 @@ two.
 import struct
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, cast
 
 import numpy as np
@@ -21,6 +21,7 @@ from alder.common_errors import corrupt
 from alder.v1 import common_pb2
 from alder_common.store.options import FamilyOptions
 from leaf.format.frame import framed_plain, unframed
+from leaf.rows.clock_marks import ClockMark
 from leaf.rows.retention import StepStart
 from leaf.rows.tombstones import TombstoneBlock
 from leaf.rows.truncations import Truncation
@@ -54,7 +55,7 @@ SEGMENT_FAMILIES: Final = (COLUMNS, POSTINGS)
 
 LEAF_FORMAT: Final = b"7"
 LEAF_FORMATS_READ: Final = (b"5", b"6", LEAF_FORMAT)
-"""Each version has only added keys: 6 archived tombstones and objects, and 7 the next two."""
+"""6 added archived tombstones and objects. 7 added the next two keys, and clock marks."""
 RULES_KEY: Final = b"rules"
 """The key of the version of the rules that the replica has been migrated to."""
 BASELINE_KEY: Final = b"baseline"
@@ -82,6 +83,8 @@ DEAD_PREFIX: Final = b"dead:"
 """For each segment, the bitmap of the rows that archived tombstones delete."""
 DELETION_PREFIX: Final = b"deletion:"
 """Deletion records whose rows the shard has not reached yet, as they are in the log."""
+CLOCK_PREFIX: Final = b"clock:"
+"""The clock records of the history (:mod:`leaf.rows.clock_marks`)."""
 SETTLED_PREFIX: Final = b"settled:"
 """The key prefix of quarantined records that a user has dropped or redriven.
 
@@ -93,6 +96,7 @@ REDRIVEN: Final = b"redriven"
 _U32: Final = struct.Struct(">I")
 _U64: Final = struct.Struct(">Q")
 _COUNTERS: Final = struct.Struct(">QQQQ16sQ")
+_MARK: Final = struct.Struct(">qq")
 _QUARANTINED: Final = struct.Struct(">QI")
 _CODE_SHIFT: Final = 56
 """A quarantined record's code is stored in the top byte of its size."""
@@ -107,7 +111,9 @@ class StreamRecord:
 
     - ``log_time_us``: the highest log time of the partition's rows, in microseconds since 1970 UTC.
     - ``step_starts``: the first row of each interval of log time. Retention needs these rows (see
-      :mod:`leaf.rows.retention`). The list is stored under the name ``marks``.
+      :mod:`leaf.rows.retention`). Read them with :meth:`steps`.
+    - ``counts_steps``: they are from leaf format 6 or lower, which stored a time as a number of
+      intervals, under the name ``marks``.
     - ``leader_epoch``: Kafka's leader epoch of the last record before ``next_offset``, or -1 if it
       is unknown.
     - ``truncations``: the truncate events so far.
@@ -121,6 +127,17 @@ class StreamRecord:
     step_starts: tuple[StepStart, ...] = ()
     leader_epoch: int = -1
     truncations: tuple[Truncation, ...] = ()
+    counts_steps: bool = False
+
+    def steps(self, first_step_us: int) -> tuple[StepStart, ...]:
+        """``step_starts`` in microseconds, given the interval of the collection's first history."""
+        if not self.counts_steps:
+            return self.step_starts
+        return tuple(StepStart(one.place, one.time_us * first_step_us) for one in self.step_starts)
+
+    def with_steps(self, starts: tuple[StepStart, ...]) -> StreamRecord:
+        """The record with other ``step_starts``, which are in microseconds."""
+        return replace(self, step_starts=starts, counts_steps=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +214,11 @@ def deletion_location(key: bytes) -> tuple[int, int]:
     return partition, offset
 
 
+def clock_key(offset: int) -> bytes:
+    """The key of a clock mark."""
+    return CLOCK_PREFIX + _U64.pack(offset)
+
+
 def tombstone_key(number: int) -> bytes:
     """The key of a block of tombstones."""
     return TOMBSTONE_PREFIX + _U64.pack(number)
@@ -229,6 +251,9 @@ def settled_place(key: bytes) -> tuple[int, int]:
 
 def encode_stream(record: StreamRecord) -> bytes:
     """Serializes a shard's progress in one source partition."""
+    steps: dict[str, object] = {"steps": [(one.place, one.time_us) for one in record.step_starts]}
+    if record.counts_steps:
+        steps = {"marks": [{"place": one.place, "step": one.time_us} for one in record.step_starts]}
     return orjson.dumps(
         {
             "source": record.source,
@@ -236,7 +261,7 @@ def encode_stream(record: StreamRecord) -> bytes:
             "identity": record.identity,
             "next_offset": record.next_offset,
             "log_time_us": record.log_time_us,
-            "marks": record.step_starts,
+            **steps,
             "leader_epoch": record.leader_epoch,
             **({"truncations": record.truncations} if record.truncations else {}),
         }
@@ -247,10 +272,23 @@ def decode_stream(data: bytes) -> StreamRecord:
     """Decodes a shard's stored progress in one source partition. Raises AlderError(CORRUPT)."""
     with _reading("the stored position of a partition"):
         stored = orjson.loads(data)
-        step_starts = tuple(StepStart(**start) for start in stored["marks"])
-        del stored["marks"]
+        counted = [StepStart(one["place"], one["step"]) for one in stored.pop("marks", ())]
+        step_starts = (*counted, *(StepStart(*one) for one in stored.pop("steps", ())))
         truncations = tuple(Truncation(**one) for one in stored.pop("truncations", ()))
-        return StreamRecord(**stored, step_starts=step_starts, truncations=truncations)
+        return StreamRecord(
+            **stored, step_starts=step_starts, truncations=truncations, counts_steps=bool(counted)
+        )
+
+
+def encode_mark(mark: ClockMark) -> bytes:
+    """Serializes a clock mark. Its offset is in its key."""
+    return _MARK.pack(mark.time_us, mark.oldest_us)
+
+
+def decode_mark(key: bytes, data: bytes) -> ClockMark:
+    """Decodes a stored clock mark. Raises AlderError(CORRUPT)."""
+    with _reading("a stored clock record"):
+        return ClockMark(number_of(key.removeprefix(CLOCK_PREFIX)), *_MARK.unpack(data))
 
 
 def encode_counters(counters: Counters) -> bytes:
@@ -365,5 +403,5 @@ def _reading(what: str) -> Iterator[None]:
     """Converts errors from decoding a stored value to AlderError(CORRUPT)."""
     try:
         yield
-    except (ValueError, TypeError, KeyError, struct.error) as error:
+    except (ValueError, TypeError, KeyError, AttributeError, struct.error) as error:
         raise corrupt(f"{what} can't be read: {error}") from error

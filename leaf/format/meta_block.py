@@ -95,6 +95,8 @@ def encode_meta(meta: SegmentMeta) -> bytes:
     }
     if meta.long_bytes:
         head["long_bytes"] = meta.long_bytes
+    if meta.index_settings:
+        head["index_settings"] = meta.index_settings
     lines = [orjson.dumps(name) + b"\t" + _line(one) for name, one in meta.columns.items()]
     return framed(b"\n".join([orjson.dumps(head), *lines, b""]), FRAME_FORMAT)
 
@@ -120,6 +122,7 @@ def decode_meta(data: bytes, what: str, with_lists: bool = True) -> SegmentMeta:
             {tag: _counts(entry) for tag, entry in fields.get("sparse", {}).items()},
             tuple(map(_count, fields.get("first_births", ()))),
             _count(fields.get("long_bytes", 0)),
+            _count(fields.get("index_settings", 0)),
         )
         if newline:
             return meta

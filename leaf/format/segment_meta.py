@@ -159,6 +159,7 @@ class SegmentMeta:
     :func:`sparse_names`.
     ``sparse`` has the number of entries by type and path, in the order in which they are stored.
     ``long_bytes`` is a hint for merges and scans: see :mod:`leaf.segment.long_values`.
+    ``index_settings`` is the digest of the index settings with which it was built.
     """
 
     rows: int
@@ -169,6 +170,7 @@ class SegmentMeta:
     sparse: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     first_row_ids: tuple[int, ...] = ()
     long_bytes: int = 0
+    index_settings: int = 0
 
     @property
     def is_legacy(self) -> bool:

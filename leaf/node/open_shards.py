@@ -20,7 +20,7 @@ import time
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
@@ -264,6 +264,7 @@ class Shards:
                 except OSError as error:
                     logger.warning("can't scan for dropped replicas now: %s", error)
             await self._add_missing()
+            await self._change_settings(earlier)
             self.revision = snapshot.revision
 
     async def open_missing(self) -> None:
@@ -307,6 +308,15 @@ class Shards:
             for key in list(self._open):
                 await self._close(self._open.pop(key), rests)
         await asyncio.gather(*self._drops.values())
+
+    async def _change_settings(self, earlier: Placement) -> None:
+        for key, entry in list(self._open.items()):
+            collection = self.placement.fed[key]
+            is_changed = collection is not earlier.fed.get(key)
+            if is_changed and entry.shard.needs_settings(collection.settings):
+                self.note_use(key)
+                with suppress(AlderError):  # The maintenance loop reopens a shard that fails.
+                    await self._on_thread(partial(entry.shard.change_settings, collection.settings))
 
     async def _add_missing(self) -> None:
         fed = self.placement.fed

@@ -296,11 +296,13 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
         first, asked = (
             view.streams.offsets_of(some)[missing] for some in (view.log_time.floor(), ends)
         )
+        history_us = view.log_time.history_us
+        limit = f", and is limited to {period_text(history_us)}" if history_us else ""
         raise AlderError(
             Reason.OUT_OF_RANGE,
             f"the answer as of offset {asked} of {source}/{partition} "
-            f"can't be had any more: history reaches back to offset {first}, which is "
-            f"{period_text(view.log_time.history_us)} before the newest; ask for a later one",
+            f"can't be had any more: history reaches back to offset {first}{limit}; ask for a "
+            "later one",
             None,
             **{BEFORE_HISTORY_KEY: "true"},
         )

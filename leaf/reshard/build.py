@@ -27,7 +27,7 @@ from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
 from leaf.remote.reading import ObjectStorage
-from leaf.reshard.clock import step_starts
+from leaf.reshard.clock import clock_marks, step_starts
 from leaf.reshard.deletions import copy_pending, copy_tombstones
 from leaf.reshard.keys import KeyCopier
 from leaf.reshard.parent import Child, Parent, too_far_apart
@@ -167,6 +167,8 @@ def _meta(
     }
     starts = step_starts(parents)
     for stream, record in enumerate(records.values()):
-        timed = replace(record, log_time_us=log_times_us[stream], step_starts=starts[stream])
+        timed = replace(record, log_time_us=log_times_us[stream]).with_steps(starts[stream])
         meta[keyspace.stream_key(stream)] = keyspace.encode_stream(timed)
+    for mark in clock_marks(parents):
+        meta[keyspace.clock_key(mark.offset)] = keyspace.encode_mark(mark)
     return meta

@@ -11,7 +11,9 @@ from dataclasses import replace
 
 import numpy as np
 
+from alder_common.records.clock_records import CLOCK_PARTITION
 from leaf.reshard.parent import Parent
+from leaf.rows.clock_marks import ClockMark
 from leaf.rows.retention import StepStart
 from leaf.rows.row_ids import places_of
 
@@ -28,7 +30,7 @@ def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
     whole_from = np.zeros(count, dtype=np.int64)
     for parent in parents:
         time, ends = parent.view.log_time, places_of(parent.ends)
-        floors = places_of(time.floor())
+        floors = time.step_floors()
         for stream, starts, floor, end in zip(
             parent.numbers, time.streams, floors, ends, strict=True
         ):
@@ -39,13 +41,23 @@ def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
         if parent.rows_removed:
             np.maximum.at(whole_from, parent.numbers, floors)
     joined = [_rising(old + new) for old, new in zip(before_history, in_history, strict=True)]
-    floors = places_of(replace(parents[0].view.log_time, streams=tuple(joined)).floor())
+    floors = replace(parents[0].view.log_time, streams=tuple(joined)).step_floors()
     # The child's history must not reach back to cuts from which a parent has removed rows.
-    for stream in np.flatnonzero(floors < whole_from).tolist():
+    for stream in np.flatnonzero(whole_from > floors).tolist():
         first = int(whole_from[stream])
         later = [replace(one, place=max(one.place, first)) for one in in_history[stream]]
         joined[stream] = _rising(before_history[stream] + later)
     return joined
+
+
+def clock_marks(parents: Sequence[Parent]) -> list[ClockMark]:
+    """The clock records of the new shard.
+
+    They come from the parent that is furthest ahead, whose history is the shortest.
+    """
+    ahead = max(parents, key=lambda parent: parent.view.positions[CLOCK_PARTITION])
+    end = ahead.child.at[CLOCK_PARTITION]
+    return [mark for mark in ahead.view.log_time.marks if mark.offset < end]
 
 
 def _rising(starts: Iterable[StepStart]) -> tuple[StepStart, ...]:
@@ -54,7 +66,7 @@ def _rising(starts: Iterable[StepStart]) -> tuple[StepStart, ...]:
     A point is dropped unless its time is later than the time of all earlier points.
     """
     found: list[StepStart] = []
-    for start in sorted(starts, key=lambda one: (one.place, -one.step)):
-        if not found or start.step > found[-1].step:
+    for start in sorted(starts, key=lambda one: (one.place, -one.time_us)):
+        if not found or start.time_us > found[-1].time_us:
             found.append(start)
     return tuple(found)

@@ -120,7 +120,7 @@ class KeyCopier:
     def _roll_back(self, key: bytes, entry: bytes) -> bytes:
         """Returns a key map entry as it was at the new shard's starting positions."""
         parent, lasts = self._parent, key_map.decode(entry)
-        can_expire = parent.view.log_time.retain_us > 0 or len(lasts) > 1
+        can_expire = parent.view.log_time.expires_rows or len(lasts) > 1
         earlier = {}
         for stream, last in lasts.items():
             version: Version | None = last

@@ -31,7 +31,7 @@ def copy_rows(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> RowIds
             mine &= ~is_member(row_ids, view.erasures.hidden)
         if parent.inherited != parent.slots:
             mine &= parent.inherited_mask(finder.of_rows(view.streams, table))
-        if view.counters.rows_late:
+        if view.counters.rows_late and view.log_time.retain_us:
             late = _came_late(view.log_time, table)
             late_unseen -= int(late.sum())
             writer.rows_late += int(late[mine].sum())
@@ -55,4 +55,4 @@ def _tables(view: ShardView) -> Iterator[pa.Table]:
 
 def _came_late(log_time: LogTime, rows: pa.Table) -> Mask:
     times, log_times = times_of(rows)
-    return log_time.late(times, log_times // log_time.step_us)
+    return log_time.late(times, log_time.rounded(log_times))

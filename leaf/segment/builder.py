@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
-from alder.catalog.index_settings import NONE, IndexSetting, wanted_kind
+from alder.catalog.index_settings import NONE, IndexSetting, settings_digest, wanted_kind
 from alder_common.arrays.buffers import single_array, string_parts, valid_rows, without_nulls
 from alder_common.catalog.members import is_member
 from alder_common.records.row_layout import LAYOUTS
@@ -167,6 +167,7 @@ def seal(
         sparse,
         first,
         count_long_bytes(table),
+        settings_digest(indexes),
     )
     blocks += closing_blocks(meta, {block.suffix: entry_of(block.value) for block in blocks})
     return SealedSegment(table.num_rows, tuple(blocks))

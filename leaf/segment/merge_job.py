@@ -14,7 +14,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from alder.catalog.index_settings import NONE, IndexSetting
+from alder.catalog.index_settings import NONE, IndexSetting, settings_digest
 from alder_common.catalog.members import LIST, OBJECT
 from alder_common.sql import spellings
 from alder_common.store.rocksdb import Store
@@ -186,7 +186,15 @@ class _Merge:
         kept = zip(self._metas, np.bincount(order.segments).tolist(), strict=False)
         long_bytes = sum(one.long_bytes * rows // one.rows for one, rows in kept)
         meta = SegmentMeta(
-            len(order), last, columns, self._cluster_by, lists, sparse, first, long_bytes
+            len(order),
+            last,
+            columns,
+            self._cluster_by,
+            lists,
+            sparse,
+            first,
+            long_bytes,
+            settings_digest(plan.indexes),
         )
         self._writer.put(closing_blocks(meta, self._writer.entries))
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())

@@ -24,6 +24,7 @@ class MergeFacts(NamedTuple):
     elements: int
     needs_rebuild: bool
     long_bytes: int
+    index_settings: int
 
 
 class SegmentSummary:
@@ -76,7 +77,9 @@ class SegmentSummary:
         if isinstance(meta.columns, ColumnLines):
             meta = replace(meta, columns=meta.columns.json_and_texts())
         is_outdated = len(large_fields([meta])) > len(meta.lists) or registry.needs_rebuild(meta)
-        return MergeFacts(max(elements, default=0), is_outdated, meta.long_bytes)
+        return MergeFacts(
+            max(elements, default=0), is_outdated, meta.long_bytes, meta.index_settings
+        )
 
     @cached_property
     def widest_bytes(self) -> int:

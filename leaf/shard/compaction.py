@@ -16,6 +16,7 @@ from typing import Final
 import numpy as np
 from pyroaring import FrozenBitMap
 
+from alder.catalog.index_settings import settings_digest
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from leaf.format.keyspace import SegmentEntry
@@ -66,7 +67,7 @@ class Compaction:
         self._replica = replica
         self._writer = writer
         self._name = name
-        self._collection = collection
+        self.collection = collection
         self._settings = settings
         self._clock = clock
         self._since_load_s = since_load_s
@@ -186,7 +187,7 @@ class Compaction:
         A plan must be followed by :meth:`end`, whether or not the merge was published. Raises
         AlderError(CORRUPT) for a damaged block.
         """
-        replica, collection = self._replica, self._collection
+        replica, collection = self._replica, self.collection
         view, chosen = replica.view, self._chosen()
         inputs = tuple(entry.segment for entry in chosen)
         if not inputs or not {one.number for one in view.segments}.issuperset(inputs):
@@ -319,12 +320,17 @@ class Compaction:
             unavailable = unavailable.union(self._replica.segments.objects.copy())
         rest = self._expiry.droppable, self.with_erased, self._is_at_rest(), is_loading, unavailable
         failures = self._failures.recent(self._clock())
+        indexes = (
+            settings_digest(self.collection.indexes)
+            if self.collection.has_changed_indexes
+            else None
+        )
         # The key holds no segment and no run, which would keep their blocks on disk.
-        key = entries, view.segments.scope_set, archive.identity, rest, failures
+        key = entries, view.segments.scope_set, archive.identity, rest, failures, indexes
         if key != self._choice[0]:
             if [one.segment for one in entries] != [one.number for one in view.segments]:
                 return ()  # A commit has replaced the manifest, and is about to replace the view.
-            state = MergeState(entries, view.segments, archive, *rest, failures)
+            state = MergeState(entries, view.segments, archive, *rest, failures, indexes)
             self._choice = key, next_merge(state, self._settings)
         return self._choice[1]
 

@@ -60,12 +60,12 @@ def first_unexpired(view: ShardView) -> PositionVector:
     Event times may lie in the future, so the age of a record does not tell whether its rows have
     expired. Raises AlderError(CORRUPT).
     """
-    if not view.log_time.retain_us:
+    if not view.log_time.expires_rows:
         return PositionVector()
     oldest_us = view.log_time.oldest_us(view.log_time.floor())
     if oldest_us is None:
         oldest_us = np.iinfo(np.int64).min
-    needed = [view.log_time.rows_since(oldest_us)]
+    needed = [view.log_time.clock_rows()]
     parts: list[Segment | MemtableChunk] = [*view.segments, *view.tail]
     for part in parts:
         if isinstance(part, Segment) and part.time_low_us >= oldest_us:

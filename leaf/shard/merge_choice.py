@@ -21,6 +21,7 @@ from leaf.format.keyspace import SegmentEntry
 from leaf.rows.tombstones import Archive
 from leaf.segment.long_values import MERGED_LONG_BYTES_MAX
 from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
+from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
 from leaf.shard.merge_failures import MergeFailures
@@ -38,6 +39,7 @@ class MergeState:
     """All that the choice depends on. ``droppable`` has the removable rows by segment.
 
     ``unavailable`` are the segments that are being uploaded, or that can't be fetched now.
+    ``index_settings`` is the digest that all segments should have, if the settings have changed.
     """
 
     entries: Sequence[SegmentEntry]
@@ -49,6 +51,7 @@ class MergeState:
     is_loading: bool
     unavailable: frozenset[int]
     failures: MergeFailures
+    index_settings: int | None = None
 
 
 def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEntry]:
@@ -81,7 +84,7 @@ def _choose_among(
     for entries in (current, history):
         if chosen := choose_merges(entries, policy, state.droppable, state.is_at_rest):
             return chosen[0]
-    outdated = {one.number for one in state.segments if one.merge_facts.needs_rebuild}
+    outdated = {one.number for one in state.segments if _has_outdated_indexes(one, state)}
     for one in weighed:
         if one.segment in outdated or splits(one.rows, dead.get(one.segment, 0), settings):
             return [one]
@@ -95,6 +98,11 @@ def _choose_among(
     if not all(policy.fits(one) for one in state.entries if one.segment not in remote):
         return ()
     return _early(moved[False], state, settings) or _early(moved[True], state, settings)
+
+
+def _has_outdated_indexes(segment: Segment, state: MergeState) -> bool:
+    facts = segment.merge_facts
+    return facts.needs_rebuild or state.index_settings not in (None, facts.index_settings)
 
 
 def splits(rows: int, dead: int, settings: LeafSettings, is_merged: bool = False) -> bool:

@@ -47,7 +47,7 @@ from leaf.rows.truncations import generations_of, split_truncations, until_new_g
 from leaf.rows.unsent_values import UnsentValues
 from leaf.segment.segment_list import Segments
 from leaf.shard.committed_keys import CommittedKeys, keys_of
-from leaf.shard.row_deletions import split_deletions
+from leaf.shard.row_deletions import split_push
 from leaf.shard.shard import PUSH_ROWS_MAX, Shard
 from leaf.shard.truncating import with_truncations
 from leaf.shard.write_set import WriteSet, with_row_ids, write_set_of
@@ -313,7 +313,7 @@ class _AppliedChanges:
             self._undos.append(_Undo(self.push_count, self.size_bytes, *state, *lookups, []))
         schema = self._own.schema.with_first_seen(header.first_seen)
         self._own = replace(self._own, schema=schema.with_columns((), push.overflow))
-        table, deletions, _ = split_deletions(b"" if push.rows is None else push.rows, header)
+        table, deletions, *_ = split_push(b"" if push.rows is None else push.rows, header)
         left = parse_rows(table, header, basis.shard.keyed, PUSH_ROWS_MAX, self._bits)
         if left is not None:
             left = replace(left, places=left.places + self._first_place)
@@ -341,7 +341,7 @@ class _AppliedChanges:
         """Puts the changes on top of a snapshot of the shard."""
         streams, log_time = self._own.streams, view.log_time
         if log_time.retain_us and self._newest_log_time_us:
-            step = np.asarray([self._newest_log_time_us // log_time.step_us], np.int64)
+            step = log_time.rounded(np.asarray([self._newest_log_time_us], np.int64))
             log_time = log_time.passed(self._own_stream, np.zeros(1, np.int64), step)
         own = replace(self._own, positions=view.positions, log_time=log_time)
         tombstones = view.tombstones.with_blocks(self._committed_tombstones.recent)

@@ -9,6 +9,7 @@ the block numbers, and rejects the replica. The replica can then be wiped and re
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from itertools import starmap
 from pathlib import Path
 from typing import Final
 
@@ -21,15 +22,17 @@ from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
 from alder.v1.upgrade_pb2 import ReplicaBaseline
 from alder_common.catalog.schema import Schema
+from alder_common.records.clock_records import CLOCK_PARTITION
 from alder_common.store.options import StoreMemory
 from alder_common.store.resting import RestingStore
 from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, Manifest, StreamRecord
 from leaf.remote.reading import ObjectStorage
+from leaf.rows.clock_marks import ClockMarks
 from leaf.rows.erasure_state import ErasureState
 from leaf.rows.push_acceptance import AcceptanceState
-from leaf.rows.retention import LogTime
+from leaf.rows.retention import LogTime, step_of_history
 from leaf.rows.row_ids import Streams, check_row_ids_fit
 from leaf.rows.tombstones import Archive, Tombstones
 from leaf.rows.truncations import generations_of
@@ -58,6 +61,7 @@ class Recovered:
     rows_redriven: int = 0
     rules: int | None = RULES_NEWEST
     baseline: ReplicaBaseline = field(default_factory=ReplicaBaseline)
+    clock_marks: ClockMarks = field(default_factory=ClockMarks)
 
     def acceptance(self, collection_id: int) -> AcceptanceState:
         """The initial state for accepting pushes. The epoch is set with the first push."""
@@ -77,8 +81,12 @@ class Recovered:
         """
         if self.streams:
             check_row_ids_fit(len(self.streams) - 1, 0, 0)
-        keys = ((record.source, record.partition) for record in self.streams)
-        log_time = LogTime.of(settings, [record.step_starts for record in self.streams])
+        keys = [(record.source, record.partition) for record in self.streams]
+        first_step_us = step_of_history(settings.first_periods.history_us)
+        log_time = LogTime.of(settings, [record.steps(first_step_us) for record in self.streams])
+        if self.clock_marks:
+            clock_stream = keys.index(CLOCK_PARTITION)
+            log_time = replace(log_time, marks=self.clock_marks, clock_stream=clock_stream)
         # Only a shard with keys keeps track of the highest log time.
         has_keys = any(record.log_time_us > -(1 << 63) for record in self.streams)
         return ShardView(
@@ -89,7 +97,7 @@ class Recovered:
             tombstones=self.tombstones,
             schema=self.schema,
             counters=self.counters,
-            log_time=replace(log_time, has_keys=has_keys and log_time.step_us > 0),
+            log_time=replace(log_time, has_keys=has_keys and log_time.removes_rows),
             leader_epochs=acceptance.leader_epochs,
             erasures=self.erasures,
             rows_redriven=self.rows_redriven,
@@ -208,7 +216,13 @@ def recover(
         sum(mark == keyspace.REDRIVEN for _, mark in marks),
         None if rules is None else int(rules),
         ReplicaBaseline.FromString(store.get(keyspace.META, keyspace.BASELINE_KEY) or b""),
+        _clock_marks(store),
     )
+
+
+def _clock_marks(store: Store) -> ClockMarks:
+    stored = store.scan(keyspace.META, keyspace.CLOCK_PREFIX, prefix_end(keyspace.CLOCK_PREFIX))
+    return ClockMarks().extended(starmap(keyspace.decode_mark, stored))
 
 
 def outline(store: Store) -> tuple[Manifest, PositionVector, dict[PartitionKey, str]]:

@@ -164,7 +164,7 @@ def redrive_of(
     refused = dict.fromkeys(np.setdiff1d(asked, parsed.offsets).tolist(), OUT_OF_ORDER)
     log_time, late = _passed(view.log_time, stream, parsed)
     if log_time is not view.log_time:
-        record = replace(record, step_starts=log_time.streams[stream])
+        record = record.with_steps(log_time.streams[stream])
     table = with_row_ids(stream, parsed)
     if lookup is not None:
         table = table.filter(pa.array(~is_deletion(table)))
@@ -274,7 +274,7 @@ def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, 
     for place, time_us, log_time_us, deletion in zip(
         parsed.first_places.tolist(), times.tolist(), log_times.tolist(), deletions, strict=True
     ):
-        log_time, step = log_time.inserted(stream, place, log_time_us // before.step_us)
+        log_time, step = log_time.inserted(stream, place, log_time_us)
         is_late = log_time.late(np.asarray([time_us], np.int64), np.asarray([step], np.int64))[0]
         late += bool(is_late and not deletion)
     return log_time, late

@@ -7,6 +7,7 @@ for the shard's own rows, and don't depend on the order of arrival (invariant I1
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -14,6 +15,7 @@ import pyarrow as pa
 from alder.catalog.model import LOG_SOURCE
 from alder.common_errors import corrupt, invalid
 from alder.conversion.arrow_ipc import from_bytes
+from alder_common.records.clock_records import CLOCK_PARTITION, ClockRecord
 from alder_common.records.erasures import RecordSet, erased_by
 from alder_common.records.row_deletions import DELETION, RowDeletion
 from alder_common.store.rocksdb import Store, prefix_end
@@ -29,16 +31,24 @@ Deletions = Mapping[tuple[int, int], RowDeletion]
 """Deletion records by their own partition and offset in the log."""
 
 
-def split_deletions(
-    data: bytes | memoryview | pa.Table, push: PushHeader
-) -> tuple[pa.Table | None, Deletions, dict[int, RecordSet]]:
-    """Separates a push into rows, deletions, and erasures by offset. Raises AlderError."""
+class PushParts(NamedTuple):
+    """The rows of a push, and its other records. Erasures and clock records are by offset."""
+
+    rows: pa.Table | None
+    deletions: Deletions
+    erasures: Mapping[int, RecordSet]
+    clock_records: Mapping[int, ClockRecord]
+
+
+def split_push(data: bytes | memoryview | pa.Table, push: PushHeader) -> PushParts:
+    """Separates the rows of a push from its other records. Raises AlderError."""
     table = from_bytes(data) if len(data) else None
     if table is None or table.schema.get_field_index(DELETION) < 0:
-        return table, {}, {}
-    found, erasures = {}, {}
+        return PushParts(table, {}, {}, {})
+    found, erasures, clock_records = {}, {}, {}
     for row in table.select(["_offset", DELETION]).drop_null().to_pylist():
-        deletion = RowDeletion.decode(row[DELETION]) or erased_by(row[DELETION])
+        value = row[DELETION]
+        deletion = ClockRecord.decode(value) or RowDeletion.decode(value) or erased_by(value)
         is_inside = (
             push.source == LOG_SOURCE and push.from_offset <= row["_offset"] < push.to_offset
         )
@@ -46,9 +56,13 @@ def split_deletions(
             raise invalid("the pushed rows are refused: a deletion record is invalid")
         if isinstance(deletion, RecordSet):
             erasures[row["_offset"]] = deletion
+        elif isinstance(deletion, ClockRecord):
+            if push.key == CLOCK_PARTITION:
+                clock_records[row["_offset"]] = deletion
         else:
             found[push.partition, row["_offset"]] = deletion
-    return table.filter(table[DELETION].is_null()).drop_columns(DELETION), found, erasures
+    rows = table.filter(table[DELETION].is_null()).drop_columns(DELETION)
+    return PushParts(rows, found, erasures, clock_records)
 
 
 def stored_pending(store: Store) -> Deletions:
@@ -80,7 +94,7 @@ def with_deletions(
             waiting[location] = deletion
         if is_new == (location in waiting):
             changes[keyspace.deletion_key(*location)] = deletion.encode() if is_new else None
-    return replace(write_set.with_tombstones(blocks, before), pending=changes), waiting
+    return replace(write_set.with_tombstones(blocks, before), metadata=changes), waiting
 
 
 def _stored_rows(view: ShardView, deletion: RowDeletion) -> Iterator[RowIds]:

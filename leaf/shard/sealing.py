@@ -49,7 +49,7 @@ class Sealing:
         self._deferred = deferred
         self._tail = tail
         self._compaction = compaction
-        self._collection = collection
+        self.collection = collection
         self._settings = settings
         self._plans: tuple[SealPlan, ...] = ()
         """The running seals, oldest first. It is replaced as a whole, so readers need no lock."""
@@ -110,7 +110,7 @@ class Sealing:
                 self._failures = 0
             halvings = max(0, self._failures - 1)
             tail, to_block = self._tail.begin_seal(view, halvings)
-            number, collection = self._replica.segments.new_number(), self._collection
+            number, collection = self._replica.segments.new_number(), self.collection
             plan = SealPlan(
                 number,
                 to_block,

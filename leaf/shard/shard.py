@@ -7,7 +7,7 @@ and never see a partly applied push. A failed commit leaves the view unchanged.
 """
 
 import time
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -18,12 +18,14 @@ import pyarrow as pa
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder_common.interfaces.tiers import DocumentColumns
+from alder_common.records.clock_records import ClockRecord
 from alder_common.records.erasures import ERASURES_PARTITION, RecordSet
 from alder_common.store.options import StoreMemory
 from alder_common.telemetry.metrics import Cache
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
 from leaf.remote.reading import ObjectStorage
+from leaf.rows.clock_marks import ClockMark
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide
 from leaf.rows.pushed_rows import PushedRows, parse_quarantine, parse_rows
@@ -42,7 +44,7 @@ from leaf.shard.purging import Purging
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.recovery import open_replica, recover
 from leaf.shard.redrive import check_redrive
-from leaf.shard.row_deletions import Deletions, split_deletions, stored_pending, with_deletions
+from leaf.shard.row_deletions import Deletions, split_push, stored_pending, with_deletions
 from leaf.shard.scrub import Scrub
 from leaf.shard.sealing import Sealing
 from leaf.shard.settling import Settling
@@ -229,7 +231,7 @@ class Shard:
             early = decide(self._acceptance, push)
         if not early.accepted:
             return early
-        table, deletions, erasures = split_deletions(rows, push)
+        table, deletions, erasures, clock_records = split_push(rows, push)
         if erasures:
             fetch_erased(self.view, RecordSet.union(erasures.values()))
         parsed = self._parsed(table, push)
@@ -242,7 +244,7 @@ class Shard:
                     until = max(erasures) + 1 if push.key == ERASURES_PARTITION else 0
                     Erasing(self._replica, RecordSet.union(erasures.values())).apply(until)
                 parsed, quarantined = without_erased(self.view, push, parsed, quarantined)
-                self._apply_accepted(push, parsed, deletions, quarantined, overflow)
+                self._apply_accepted(push, parsed, deletions, clock_records, quarantined, overflow)
                 decision = replace(decision, next_offset=self.view.positions[push.key])
         return decision
 
@@ -257,10 +259,27 @@ class Shard:
         try:
             self._acceptance = self._acceptance.informed(epoch, assignment, push)
             if (decision := decide(self._acceptance, push)).accepted:
-                self._apply_accepted(push, None, {}, _NO_RECORDS, False)
+                self._apply_accepted(push, None, {}, {}, _NO_RECORDS, False)
             return decision
         finally:
             self._replica.lock.release()
+
+    def needs_settings(self, collection: CollectionSettings) -> bool:
+        """True if :meth:`change_settings` has something to do. Never blocks."""
+        return collection != self._collection
+
+    def change_settings(self, collection: CollectionSettings) -> None:
+        """Follows the periods and indexes that were changed in place.
+
+        Raises AlderError(UNAVAILABLE) if the store can't be written. The shard must then be
+        reopened, which also gives it the settings.
+        """
+        with self._replica.lock:
+            self._writer.write_all()  # No write may be deferred once rows can be removed.
+            log_time = self.view.log_time.with_settings(collection)
+            log_time = replace(log_time, has_keys=self.keyed and log_time.removes_rows)
+            self._replica.view = replace(self.view, log_time=log_time)
+            self._collection = self.compaction.collection = self.sealing.collection = collection
 
     def sync(self) -> None:
         """Makes all applied pushes durable, including those that only advanced a position.
@@ -440,6 +459,7 @@ class Shard:
         push: PushHeader,
         parsed: PushedRows | None,
         deletions: Deletions,
+        clock_records: Mapping[int, ClockRecord],
         quarantined: pa.Table,
         overflow: bool,
     ) -> None:
@@ -455,6 +475,11 @@ class Shard:
             truncations = tuple(one for one in truncations if one.place >> bits < end)
             deletions = {at: one for at, one in deletions.items() if at[1] < end}
             quarantined = quarantined.filter(quarantined["offset"].to_numpy() < end)
+        marks = [
+            ClockMark(offset, clock.time_us, clock.oldest_for(self._collection))
+            for offset, clock in clock_records.items()
+            if offset < push.to_offset
+        ]
         state = applied(self._acceptance, push)
         streams = self.view.streams
         view = replace(
@@ -463,7 +488,7 @@ class Shard:
             positions=state.positions,
             leader_epochs=state.leader_epochs,
         )
-        if parsed is None and not (quarantined.num_rows or push.first_seen or deletions):
+        if parsed is None and not (quarantined.num_rows or push.first_seen or deletions or marks):
             self._writer.note_moved(stream)
         else:
             lookup = self._lookup if self.keyed else None
@@ -476,6 +501,8 @@ class Shard:
             pending = self._pending
             if pending or deletions:
                 write_set, pending = with_deletions(write_set, pending, deletions, view)
+            if marks:
+                write_set = write_set.with_clock_marks(marks)
             write_set = self._tail.mapped(write_set)
             self._writer.write(write_set)
             self._pending = pending

@@ -82,7 +82,9 @@ class StoreWriter:
         """
         before = self._replica.view
         write = write_set.write(before)
-        may_defer = self._may_defer and not (write_set.view.log_time.step_us or write_set.pending)
+        may_defer = self._may_defer and not (
+            write_set.view.log_time.removes_rows or write_set.metadata
+        )
         if may_defer and not self._replica.failing and self.deferred.defers(write):
             self.deferred.add(write)
             return

@@ -15,6 +15,7 @@ from alder_common.catalog.schema import Schema
 from alder_common.store.rocksdb import Batch
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, StreamRecord
+from leaf.rows.clock_marks import ClockMark
 from leaf.rows.digests import combined, digest_rows, origins, seeds_of
 from leaf.rows.merge_patches import Patched
 from leaf.rows.push_acceptance import PushHeader
@@ -78,8 +79,8 @@ class WriteSet:
     its live tail. The mapping ``keys`` contains the new key map entries, which identify the latest
     row for each key. The mapping ``living`` contains the documents that result from applying the
     pushed patches. ``file`` is the file from which the rows of a large block are mapped.
-    ``pending`` has the pending deletions to store, or None for those to remove. ``templates`` has
-    the hashes of the templates of the block's rows.
+    ``metadata`` has the pending deletions and clock marks to store, or None for those to remove.
+    ``templates`` has the hashes of the templates of the block's rows.
     """
 
     stream: int
@@ -91,7 +92,7 @@ class WriteSet:
     keys: Mapping[bytes, bytes] = field(default_factory=dict)
     living: Mapping[bytes, bytes] = field(default_factory=dict)
     file: MappedRows | None = None
-    pending: Mapping[bytes, bytes | None] = field(default_factory=dict)
+    metadata: Mapping[bytes, bytes | None] = field(default_factory=dict)
     templates: pa.ChunkedArray | None = None
 
     def with_tombstones(self, blocks: Sequence[TombstoneBlock], before: ShardView) -> WriteSet:
@@ -102,6 +103,16 @@ class WriteSet:
         counters = replace(self.view.counters, tombstone_next=before.counters.tombstone_next + 1)
         view = replace(self.view, tombstones=before.tombstones.added(block), counters=counters)
         return replace(self, view=view, tombstones=block)
+
+    def with_clock_marks(self, marks: Sequence[ClockMark]) -> WriteSet:
+        """Adds the clock records of the push, and removes those that have left the history."""
+        every = self.view.log_time.marks.extended(marks)
+        log_time = self.view.log_time.with_marks(self.stream, every)
+        first_kept, changes = len(every) - len(log_time.marks), dict(self.metadata)
+        for index in range(len(every) - len(marks), len(every)):
+            changes[keyspace.clock_key(every.offsets[index])] = keyspace.encode_mark(every[index])
+        changes.update(dict.fromkeys(map(keyspace.clock_key, every.offsets[:first_kept])))
+        return replace(self, view=replace(self.view, log_time=log_time), metadata=changes)
 
     def write(self, before: ShardView) -> PushWrite:
         """The changes that can be deferred. ``before`` is the snapshot before the push."""
@@ -127,7 +138,7 @@ class WriteSet:
         """
         self.write(before).put(batch)
         batch.put_all(keyspace.LIVING, self.living)
-        for key, value in self.pending.items():
+        for key, value in self.metadata.items():
             if value is None:
                 batch.delete(keyspace.META, key)
             else:
@@ -186,7 +197,7 @@ def _of_rows(
     log_time, late = _passed(view.log_time, stream, parsed)
     if log_time is not view.log_time:
         log_time = replace(log_time, has_keys=lookup is not None)
-        record = replace(record, step_starts=log_time.streams[stream])
+        record = record.with_steps(log_time.streams[stream])
     resolution, templates = None, parsed.templates
     if lookup is not None:
         resolution, record = _resolved(view, record, table, parsed, lookup)

@@ -1,6 +1,7 @@
-"""Passes the log's deletions, truncations and erasures on to every shard, without erased records.
+"""Passes the log's deletions, truncations, erasures and clock records on to every shard.
 
-A row's location does not tell its slot, which may come from its key or another value.
+A row's location does not tell its slot, which may come from its key or another value. Erased
+records are left out.
 """
 
 from dataclasses import dataclass, replace
@@ -10,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder_common.records.change_events import CHANGE, NEW_GENERATION
+from alder_common.records.clock_records import ClockRecord
 from alder_common.records.erasures import ERASED, erased_by
 from alder_common.records.row_deletions import DELETION, MARKER, RowDeletion, decode_truncation
 from tailer.rows.deletes import delete_rows
@@ -38,7 +40,8 @@ class DeletingBuilder:
         is_erased = np.asarray(pc.equal(raw.records, ERASED))
         for at in np.flatnonzero(np.asarray(marked) & ~is_erased).tolist():
             value = raw.records[at].as_py()
-            is_deletion[at] = (RowDeletion.decode(value) or erased_by(value)) is not None
+            decoded = ClockRecord.decode(value) or RowDeletion.decode(value) or erased_by(value)
+            is_deletion[at] = decoded is not None
             is_truncation[at] = self.has_versions and decode_truncation(value) > 0
         added = _deletion_rows(raw.where(is_deletion))
         if is_truncation.any():

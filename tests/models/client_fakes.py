@@ -421,7 +421,7 @@ class FakeCatalog:
 
     new_generation = heartbeat = define = undefine = accelerate = register_partitions
     create_alert = drop_alert = list_alerts = claim_alerts = update_alert = register_partitions
-    claim_index = settle_files = register_partitions
+    alter_collection = claim_index = settle_files = register_partitions
     record_backup = erase = allow_deletions = set_log_trimming = store_verdict = register_partitions
     add_columns = mirror = declare_table = edit_catalog = keep_private = register_partitions
 

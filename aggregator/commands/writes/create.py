@@ -31,6 +31,7 @@ from aggregator.transactions.pending_catalog import TemporaryTable
 from aggregator.transactions.session import SESSION
 from aggregator.transactions.transaction import TRANSACTION, Transaction
 from alder.catalog import paths
+from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import COLUMNS_MAX, Collection
 from alder.catalog.periods import parse_period
 from alder.catalog.positions import PositionVector, vectors_text
@@ -40,6 +41,7 @@ from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1.catalog_pb2 import Collection as CollectionMessage
 from alder.v1.catalog_pb2 import CreateCollectionRequest, DropCollectionRequest
+from alder.v1.catalog_pb2 import IndexSetting as IndexMessage
 from alder_common.catalog.sharding import Sharding
 from alder_common.sql.token_reader import TokenReader
 from alder_common.sql.zone_names import checked_zone
@@ -48,13 +50,13 @@ _FORM: Final = (
     "CREATE [OR REPLACE] [TEMPORARY] TABLE [IF NOT EXISTS] NAME [(COLUMN TYPE [NOT NULL] "
     "[PRIMARY KEY], ...)] [WITH (OPTION = VALUE, ...)] [AS SELECT ...]"
 )
-_OPTIONS: Final = {
+OPTIONS: Final = {
     "KEY": "key_path", "TIME": "time_path", "SHARD_BY": "shard_by_path", "SHARDS": "shards",
     "REPLICAS": "replicas", "PARTITIONS": "log_partitions", "SOURCE": "source_urls",
     "VERSION": "version_path", "DELETED": "deleted_path", "MERGE": "merge", "ENVELOPE": "envelope",
     "RETAIN": "retain_us", "HISTORY": "history_us", "TRANSFORM": "transform_sql",
     "CLUSTER_BY": "cluster_by_paths", "TIME_ZONE": "time_zone",
-    "COLOCATE_WITH": "colocate_with",
+    "COLOCATE_WITH": "colocate_with", "INDEX": "indexes",
 }  # fmt: skip
 """The field of the request or of its settings for each option."""
 _REFUSED: Final = (
@@ -358,14 +360,20 @@ def _set_key(request: CreateCollectionRequest, primary_key: Sequence[str]) -> No
     request.key_path = key
 
 
+def read_index(reader: TokenReader) -> IndexMessage:
+    """Consumes the value of the option ``index``. Raises AlderError."""
+    setting = IndexSetting.parse(reader.text())
+    return IndexMessage(path=setting.path, kind=setting.kind)
+
+
 def _option(reader: TokenReader, request: CreateCollectionRequest, given: set[str]) -> None:
     """Adds an option to the request, and its name to those ``given``."""
-    option = reader.expect(*_OPTIONS)
-    if option in given and option not in {"SOURCE", "CLUSTER_BY"}:
+    option = reader.expect(*OPTIONS)
+    if option in given and option not in {"SOURCE", "CLUSTER_BY", "INDEX"}:
         raise invalid(f"the option {option.lower()} is given twice; give it once")
     given.add(option)
     reader.expect("=")
-    name = _OPTIONS[option]
+    name = OPTIONS[option]
     owner = request if hasattr(request, name) else request.settings
     try:
         match getattr(owner, name):
@@ -381,6 +389,8 @@ def _option(reader: TokenReader, request: CreateCollectionRequest, given: set[st
                 setattr(owner, name, checked_zone(reader.text()))
             case str():
                 setattr(owner, name, reader.text())
+            case several if name == "indexes":
+                several.append(read_index(reader))
             case several:
                 several.append(reader.text())
     except ValueError as error:

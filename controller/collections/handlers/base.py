@@ -21,6 +21,7 @@ from controller.collections import (
     requests,
 )
 from controller.collections.private_leases import PrivateLeases
+from controller.collections.retention_clock import RetentionClock
 from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings
 
@@ -47,6 +48,7 @@ class Handlers:
         self._is_commit_in_doubt = False
         """True if the stored catalog may have a rename or drop whose commit reported a failure."""
         self._private_leases = PrivateLeases(monotonic_s)
+        self.retention_clock = RetentionClock(catalog, log)
         self._releasing = asyncio.Lock()
         self._reach: SourceReach | None = None
         self._guard: LogValidator | None = None

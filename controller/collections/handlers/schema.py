@@ -7,7 +7,7 @@ from alder.catalog.model import (
 )
 from alder.common_errors import invalid
 from alder.v1 import catalog_pb2
-from controller.changes import CatalogState, Change
+from controller.changes import CatalogState, Change, PutCollection
 from controller.collections import (
     columns,
     definitions,
@@ -16,10 +16,11 @@ from controller.collections import (
 )
 from controller.collections.handlers.base import Handlers
 from controller.collections.rebuild_start import checked_copy, checked_key_change
+from controller.collections.redefinition import altered
 
 
 class SchemaHandlers(Handlers):
-    """The requests about columns, views, saved queries and rebuilds."""
+    """The requests about columns, settings, views, saved queries and rebuilds."""
 
     async def add_columns(
         self, request: catalog_pb2.AddColumnsRequest, timeout_s: float | None = None
@@ -43,6 +44,26 @@ class SchemaHandlers(Handlers):
         return catalog_pb2.AddColumnsResponse(
             revision=state.snapshot.revision, rebuild_id=built.collection_id
         )
+
+    async def alter_collection(
+        self, request: catalog_pb2.AlterCollectionRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.AlterCollectionResponse:
+        """Changes the periods and indexes in place; see :func:`altered`."""
+        self._catalog.check_open()
+        name, clock = request.collection, self.retention_clock
+        before = self._collection(self._catalog.state, name)
+        rebuild.check_serves(before)
+        now_us = await clock.now_us(before, timeout_s)
+        state = await self._redefine(
+            lambda now: [
+                PutCollection(altered(now.snapshot, self._collection(now, name), request, now_us))
+            ]
+        )
+        after = self._collection(state, name)
+        response = catalog_pb2.AlterCollectionResponse(revision=state.snapshot.revision)
+        if after.settings.retain_us != before.settings.retain_us:
+            response.position.CopyFrom((await clock.tick(state.snapshot, after)).to_proto())
+        return response
 
     async def define(
         self, request: catalog_pb2.DefineRequest, timeout_s: float | None = None

@@ -1,6 +1,6 @@
-"""Finds a Kafka record whose timestamp would make the rows of its collection expire.
+"""Finds a Kafka record whose timestamp would end the history of its collection.
 
-Retention counts back from the newest log time, which for a Kafka source any producer can set. The
+The history counts back from the newest log time, which for a Kafka source any producer can set. The
 partition waits before such a record until the clock has caught up, or until an operator skips it.
 The wall clock thus decides only when a record is read, and never what is stored (invariant I1).
 """
@@ -19,7 +19,7 @@ from tailer.sources.kafka.records import offsets_of, times_of
 
 _SKEW_US: Final = 60_000_000
 _RETENTION_SHARE: Final = 128
-"""The clock of retention advances in steps of this share by default, so less does no harm."""
+"""The history advances in steps of this share by default, so less does no harm."""
 
 
 class FutureTimes:

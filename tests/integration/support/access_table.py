@@ -36,6 +36,7 @@ _RPCS = {
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "AllowDeletions Erase Mirror": ADMINS,
         "ClaimIndex": APPEND,
+        "AlterCollection": DEFINE,
         "AddConventions": APPEND,
         "RecordBackup": BACKUP,
         "SettleFiles": NODES,

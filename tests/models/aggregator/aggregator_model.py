@@ -611,6 +611,10 @@ class CatalogModel:
         """Changes nothing."""
         return catalog_pb2.AddColumnsResponse()
 
+    async def alter_collection(self, request, timeout_s=None):
+        """Changes nothing."""
+        return catalog_pb2.AlterCollectionResponse()
+
     def _change(self, changes: Sequence[Change]) -> int:
         state = CatalogState(self.follower.snapshot)
         if changes:

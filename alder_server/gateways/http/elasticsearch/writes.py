@@ -227,7 +227,7 @@ class _Write:
         after, quarantined = None, set[int]()
         try:
             before = await read_rows(backend, collection, ids, offsets.start, compares)
-            if settings.version_path or settings.retain_us:
+            if settings.version_path or settings.expires_rows:
                 after = await read_rows(backend, collection, ids, offsets.stop, False)
             if any(self.actions[one.item].kind == "update" for one in changes):
                 quarantined = await read_quarantined(backend, collection.name, offsets)

@@ -37,6 +37,7 @@ NEEDS = {
     "TEST ALERT KEY (missing) AS FROM ev": "query:ev",
     "REFRESH MATERIALIZED VIEW v": "define:v",
     "ALTER TABLE ev ADD IF NOT EXISTS n int": "define:ev query:ev",
+    "ALTER TABLE ev SET (index = 'n=auto')": "define:ev",
     "DROP VIEW a": "define:a",
     "ALTER COLLECTION ev SET REPLICAS 1": "operate:ev",
     "INSERT INTO ev (n) FROM v LIMIT 0": "append:ev query:v query:ev",

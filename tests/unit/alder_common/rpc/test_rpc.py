@@ -118,7 +118,7 @@ class FakeCatalog:
     create_collection = drop_collection = register_partitions = heartbeat = unused
     define = undefine = accelerate = rebuild = change_sources = new_generation = unused
     create_alert = drop_alert = list_alerts = claim_alerts = update_alert = unused
-    claim_index = add_conventions = settle_files = unused
+    alter_collection = claim_index = add_conventions = settle_files = unused
     record_backup = erase = allow_deletions = set_log_trimming = store_verdict = unused
     add_columns = mirror = declare_table = edit_catalog = keep_private = unused
 

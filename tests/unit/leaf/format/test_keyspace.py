@@ -97,10 +97,11 @@ def test_quarantined_records_round_trip(
 
 def test_stored_field_names_do_not_change() -> None:
     stream = StreamRecord("log", 0, "t", 5, 6, (StepStart(1, 2),), 3)
-    assert keyspace.encode_stream(stream) == (
-        b'{"source":"log","partition":0,"identity":"t","next_offset":5,"log_time_us":6,'
-        b'"marks":[{"place":1,"step":2}],"leader_epoch":3}'
-    )
+    begin = b'{"source":"log","partition":0,"identity":"t","next_offset":5,"log_time_us":6,'
+    assert keyspace.encode_stream(stream) == begin + b'"steps":[[1,2]],"leader_epoch":3}'
+    counted = begin + b'"marks":[{"place":1,"step":2}],"leader_epoch":3}'
+    assert keyspace.decode_stream(counted).steps(1_000) == (StepStart(1, 2_000),)
+    assert keyspace.encode_stream(keyspace.decode_stream(counted)) == counted
     columns = {"int:a": column_meta(2, 16, [Zone(4, 1, 5, 6)])}
     meta = SegmentMeta(4, (3, 9), columns, ("a",), first_row_ids=(1, 8))
     described = unframed(encode_meta(meta), "it")

@@ -1,0 +1,207 @@
+"""Rows expire at clock records, also while the periods change in place.
+
+Replicas ingest a generated log at their own pace, and learn of each change of the catalog at their
+own time. Whatever they have removed, a cut that they accept must give the model's rows.
+"""
+
+import random
+from dataclasses import dataclass, field, replace
+
+import pyarrow as pa
+import pytest
+from leaf_model import rows_bytes
+from lifecycle_model import MINUTE, Model, Replica, Row, content
+from shard_model import merge_now, seal_now
+
+from alder.catalog.model import CollectionSettings
+from alder.catalog.retention import RetentionState, clock_interval_us, clock_lead_us
+from alder.conversion.arrow_ipc import from_bytes
+from alder_common.records.clock_records import NOTHING_EXPIRED, ClockRecord
+from alder_common.records.row_deletions import DELETION
+from leaf.rows.push_acceptance import PushHeader
+
+START_US = 1_800_000_000_000_000
+SECOND = 1_000_000
+DAY = 1_440 * MINUTE
+CHANGES = [(10, 0), (4, 1), (20, 30), (0, 0), (0, 2), (6, 400), (8, 1)]
+"""Retentions and histories, in minutes."""
+
+
+@dataclass
+class Log(Model):
+    """Partition 0 has clock records among its rows."""
+
+    now_us: int = START_US
+    ticks: dict[int, ClockRecord] = field(default_factory=dict)
+
+    def add(self, stream, time_us, key="k", deletes=False):
+        rows = self.streams[stream]
+        rows.append(Row(stream, len(rows), key, self.now_us, time_us, deletes))
+
+    def tick(self):
+        kept = self.kept
+        oldest_us = kept.retention.oldest_at(self.now_us, kept.retain_us)
+        lead_us = clock_lead_us(kept.retain_us)
+        oldest_us = NOTHING_EXPIRED if oldest_us is None else oldest_us
+        self.ticks[len(self.streams[0])] = ClockRecord(self.now_us, lead_us, 0, oldest_us)
+        self.add(0, 0)
+
+    def alter(self, retain_us, history_us):
+        old = self.kept
+        new = replace(old, retain_us=retain_us, history_us=history_us)
+        state = old.retention.after_change(old.periods, new.periods, self.now_us)
+        self.kept = replace(new, retention=state)
+        self.tick()
+
+    def answer(self, cut):
+        rows = [row for rows, end in zip(self.streams, cut, strict=True) for row in rows[:end]]
+        rows = [row for row in rows if row.stream or row.offset not in self.ticks]
+        if self.keyed:
+            rows.sort(key=lambda row: (row.log_us, row.stream, row.offset))
+            rows = [row for row in {row.key: row for row in rows}.values() if not row.deletes]
+        oldest_us = max(tick.oldest_us for offset, tick in self.ticks.items() if offset < cut[0])
+        return sorted((row.stream, row.offset) for row in rows if row.time_us >= oldest_us)
+
+    @property
+    def end(self):
+        return tuple(map(len, self.streams))
+
+
+class TickingReplica(Replica):
+    def _push(self, stream, end):
+        begin, ticks = self.positions[stream], self.model.ticks if stream == 0 else {}
+        records = self.model.streams[stream][begin:end]
+        rows = [row for row in records if row.offset not in ticks]
+        data = rows_bytes(
+            {row.offset: row.document for row in rows},
+            {row.offset: row.key for row in rows} if self.model.keyed else None,
+            {row.offset: row.log_us for row in rows},
+            {row.offset: row.time_us for row in rows},
+        )
+        clock = [
+            {"_offset": row.offset, DELETION: ticks[row.offset].encode()}
+            for row in records
+            if row.offset in ticks
+        ]
+        tables = [from_bytes(data)] if rows else []
+        tables += [pa.Table.from_pylist(clock)] if clock else []
+        table = pa.concat_tables(tables, promote_options="default") if tables else b""
+        header = PushHeader(1, 1, "log", stream, "t", begin, begin + len(records))
+        table = table.sort_by("_offset") if tables else table
+        assert self.shard.apply(header, 1, table, b"", False).accepted
+        self.positions[stream] += len(records)
+
+    def catch_up(self):
+        for stream, end in enumerate(self.model.end):
+            self._push(stream, end)
+
+    def remove_all_that_can_go(self):
+        seal_now(self.shard)
+        self.shard.compaction.purge()
+        while merge_now(self.shard):
+            self.shard.compaction.purge()
+
+
+def new_log(retain_us, history_us=0, keyed=False):
+    state = RetentionState(created_us=START_US)
+    return Log([[], []], CollectionSettings((), retain_us, history_us, retention=state), keyed)
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.slow) for n in (2, 3))])
+def test_every_accepted_cut_gives_the_rows_of_the_model(tmp_path, seed):
+    chance = random.Random(seed)
+    log = new_log(10 * MINUTE, keyed=seed % 2 == 1)
+    log.tick()
+    replicas = [TickingReplica(tmp_path / name, log, chance) for name in "ab"]
+    cuts, refused = [], 0
+    for round_number in range(150):
+        for _ in range(chance.choice([0, 0, 3, 9])):
+            age_us = chance.choice([0, 0, 0, 3, 9, 30]) * MINUTE
+            deletes = log.keyed and chance.random() < 0.1
+            log.add(chance.randrange(2), log.now_us - age_us, f"k{chance.randrange(90)}", deletes)
+        log.now_us += 30 * SECOND
+        if round_number % 20 == 19:
+            log.alter(*(minutes * MINUTE for minutes in chance.choice(CHANGES)))
+        elif log.kept.retain_us:
+            log.tick()
+        cuts.append(log.end)
+        for replica in replicas:
+            replica.shard.change_settings(log.kept)
+            if chance.random() < 0.6:
+                replica.step()
+                replica.catch_up()
+                assert replica.ask(log.end) == log.answer(log.end)
+                for cut in chance.sample(cuts[-30:], min(len(cuts), 2)):
+                    rows = replica.ask(cut)
+                    refused += rows is None
+                    assert rows in (None, log.answer(cut)), (round_number, cut)
+    assert refused >= 5
+    for replica in replicas:
+        replica.shard.close()
+
+
+@pytest.mark.parametrize("history_us", [0, 400 * DAY, 2_555 * DAY])
+def test_no_row_is_older_than_the_retention_whatever_the_history(tmp_path, history_us):
+    log = new_log(30 * DAY, history_us)
+    for minutes in range(-10, 10):
+        log.add(1, START_US - 30 * DAY + minutes * MINUTE)
+    replica = TickingReplica(tmp_path, log, random.Random(0))
+    for _ in range(4):
+        replica.catch_up()
+        log.now_us += clock_interval_us(30 * DAY)
+        times = [log.streams[1][offset].time_us for _, offset in content(replica.shard.view)]
+        # That is just before the next record arrives.
+        assert 0 <= min(times) - (log.now_us - 30 * DAY) <= MINUTE
+        log.tick()
+    replica.shard.close()
+
+
+def test_a_quiet_shard_removes_its_rows_and_its_old_marks(tmp_path):
+    log = new_log(16 * MINUTE)
+    for _ in range(50):
+        log.add(1, START_US)
+    replica = TickingReplica(tmp_path, log, random.Random(0))
+    stored = []
+    for _ in range(20):
+        log.now_us += MINUTE
+        log.tick()
+        replica.catch_up()
+        replica.remove_all_that_can_go()
+        stored.append((len(content(replica.shard.view)), replica.shard.view.rows_stored))
+    assert stored == [(50, 50)] * 15 + [(0, 50)] * 3 + [(0, 0)] * 2
+    marks = replica.shard.view.log_time.marks
+    assert len(marks) == 4
+    replica.shard.close()
+    replica.shard = replica.opened()
+    assert replica.shard.view.log_time.marks == marks
+    replica.shard.close()
+
+
+def test_a_new_limit_keeps_the_cuts_that_lie_within_it(tmp_path):
+    log = new_log(0)
+    replica = TickingReplica(tmp_path, log, random.Random(0))
+    log.add(1, START_US - DAY)
+    replica.catch_up()
+    log.alter(10 * MINUTE, 5 * MINUTE)
+    replica.shard.change_settings(log.kept)
+    seen = []
+    for _ in range(8):
+        log.now_us += MINUTE
+        log.add(1, log.now_us)
+        log.tick()
+        replica.catch_up()
+        replica.remove_all_that_can_go()
+        seen.append(replica.ask((0, 1)))
+    assert seen == [[(1, 0)]] * 5 + [None] * 3
+    replica.shard.close()
+
+
+def test_a_rebuild_with_another_retention_uses_only_the_time_of_a_record():
+    record = ClockRecord(START_US, 62 * SECOND, 0, START_US - 30 * DAY)
+    same = CollectionSettings(retain_us=7 * DAY)
+    rebuilt = replace(same, retention=same.retention.after_rebuild())
+    assert ClockRecord.decode(record.encode()) == record
+    assert record.oldest_for(same) == START_US - 30 * DAY
+    assert record.oldest_for(rebuilt) == START_US + 62 * SECOND - 7 * DAY
+    assert record.oldest_for(replace(rebuilt, retain_us=0)) == NOTHING_EXPIRED
+    assert record.oldest_for(replace(rebuilt, retain_us=16 * SECOND)) == START_US - 15 * SECOND
