@@ -30,6 +30,7 @@ from aggregator.execution.queries import Queries
 from aggregator.execution.session_catalog import SessionFollower
 from aggregator.execution.stalls import HIDDEN_WARNING, Stalls
 from aggregator.execution.unread_results import UnreadResults
+from aggregator.folding import Folder
 from aggregator.gather.shared_served import ServedJournal, SharedServed
 from aggregator.gone_files.settler import Settler
 from aggregator.parts.opaque_cuts import encrypt_cut
@@ -93,8 +94,8 @@ class Aggregator:
         ``siblings``: the aggregators in the other query processes of the same server. ``cluster``:
         the service that places replicas; without it, SET REPLICAS is refused. ``guarded_log``:
         the log behind the checks of the caller's privileges and quota, for statements that write.
-        Without ``node``, this aggregator runs no alerts and settles no files. ``served`` keeps
-        reads monotonic across siblings that read remote leaves.
+        Without ``node``, this aggregator runs no alerts, settles no files and folds no rows.
+        ``served`` keeps reads monotonic across siblings that read remote leaves.
         """
         committed, follower = follower, cast(CatalogFollower, SessionFollower(follower))
         self._follower = follower
@@ -146,6 +147,7 @@ class Aggregator:
         self.prover = VerifyRouter(self._queries, directory)
         self._late_binder = LateBinder(replace(server, catalog=own_catalog))
         self._settler = node and Settler(replace(server, catalog=own_catalog))
+        self._folder = node and Folder(replace(server, catalog=own_catalog))
         self._failing_views = FailingViews(server, siblings)
         self._statements = StatementRunner(
             server,
@@ -167,6 +169,8 @@ class Aggregator:
         self._loops.supervise("sessions", self._sessions.run_forever)
         if self._settler:
             self._loops.supervise("gone files", self._settler.run_forever)
+        if self._folder:
+            self._loops.supervise("folds of totals", self._folder.run_forever)
         if self._alerts:
             self._loops.supervise("alert assignment", self._alerts.run_forever)
         await self._late_binder.wait_for_first_pass()
@@ -331,6 +335,7 @@ class Aggregator:
             self._failing_views.report(),
         )
         response.problems.extend(problems)
+        response.problems.extend(self._folder.problems(IDENTITY.get()) if self._folder else ())
         response.warnings.extend(warnings)
         return response
 

@@ -18,7 +18,7 @@ class LeafSettings:
     seal_bytes: int = 64 << 20
     """The live tail is sealed when it has this many bytes, whatever its row count."""
     seal_age_s: float = 60.0
-    """The live tail is sealed at this age, if it has at least ``seal_rows_min`` rows."""
+    """The live tail is sealed at this age, if it has ``seal_rows_min`` rows or an expired one."""
     seal_rows_min: int = 1024
     """A live tail with fewer rows is never sealed because of its age."""
     merge_factor: int = 8

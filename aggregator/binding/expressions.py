@@ -373,6 +373,8 @@ class Expressions:
                 return Column(parts[0], level.variables[first]), parts[1:]
             found = level.find(parts)
             position = None if self.context.is_postgres else level.alias_position(first)
+            if found is None and position is not None:
+                found = level.assume_read_by_item(parts, position)
             if found is not None and position is not None and level.groups is not None and is_bare:
                 value = _key(found[0].value, level) or found[0].value
                 found = found if tree.identity(value.node) in level.groups else None

@@ -14,6 +14,7 @@ from aggregator.values.subtrees import Subtree
 from aggregator.values.value import Value
 from alder.catalog.paths import key_sequences, matching
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
 from alder_common.syntax.nodes import Cte, Expression
 
 
@@ -150,6 +151,13 @@ class Scope:
             if qualified is not None:
                 return qualified
         return find_in(self.tables, self.joined, parts)
+
+    def assume_read_by_item(self, parts: Sequence[str], position: int) -> Found | None:
+        """Resolves ``n`` beside ``sum(n) AS n`` to the field that an empty collection will get."""
+        if len(self.tables) != 1 or not self.tables[0].is_open:
+            return None
+        names = (names[0].lower() for names in tree.column_names(self.aliases[position][1]))
+        return self.tables[0].assume(parts) if parts[0].lower() in names else None
 
     def star(self) -> list[tuple[Table, Column]]:
         """The columns of `*`, in which a column of USING occurs once."""

@@ -59,16 +59,19 @@ class Creation:
 
         Returns one row with the name and the version number.
         """
-        request = catalog_pb2.DefineRequest(
+        response = await server.catalog.define(self.request(version), server.queries.left_s(run))
+        await wait_for_revision(server, run, response.revision)
+        return Answer.of_rows(DEFINED, [(self.name, response.version)])
+
+    def request(self, version: Version) -> catalog_pb2.DefineRequest:
+        """The request that stores a new version."""
+        return catalog_pb2.DefineRequest(
             name=self.name,
             kind=self.kind,
             definition=version.to_proto(),
             or_replace=self.or_replace,
             if_not_exists=self.if_not_exists,
         )
-        response = await server.catalog.define(request, timeout_s=server.queries.left_s(run))
-        await wait_for_revision(server, run, response.revision)
-        return Answer.of_rows(DEFINED, [(self.name, response.version)])
 
 
 def select_text(reader: TokenReader, what: str = "a view or saved query") -> str:

@@ -143,7 +143,7 @@ class _QueryRunner:
         inner = dataclasses.replace(
             self.run, request=request, sql=sql, plan_us=0, scatter_us=0, finish_us=0
         )
-        inner.node = node
+        inner.node, inner.has_expanded_views = node, True
         answered = await self.server.queries.answer(inner)
         self.run.plan_us += inner.plan_us
         self.run.scatter_us += inner.scatter_us

@@ -11,7 +11,7 @@ from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.parts import Parts
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.saved_queries import CreateQuery
-from aggregator.commands.views import AlterView, CreateView
+from aggregator.commands.views import AlterView, CreateView, RetainTotals
 from aggregator.commands.writes.add_columns import AddColumns
 from aggregator.commands.writes.create import CreateCollection
 from aggregator.commands.writes.delete import Delete
@@ -34,6 +34,7 @@ from alder.sql.tokens import name_of, tokens
 from alder.v1.log_pb2 import AppendRequest
 from alder_common.records.clock_records import CLOCK
 from alder_common.records.erasures import ERASURE
+from alder_common.records.folds import FOLD
 from alder_common.records.row_deletions import MARKER
 from alder_common.rpc.caller import IDENTITY, note_action, note_names
 
@@ -46,6 +47,7 @@ _IRREVERSIBLE: Final[dict[type, str]] = {
     DropAlert: "DROP ALERT",
     SetReplicas: "SET REPLICAS",
     SetOptions: "ALTER TABLE ... SET",
+    RetainTotals: "ALTER VIEW ... SET (retain)",
 }
 _RUNNING_CLOCK: Final = re.compile(r"(clock|statement)_timestamp", re.IGNORECASE)
 """Unlike now(), these go on during a transaction. A statement has only one clock."""
@@ -126,7 +128,7 @@ async def stage_records(session: Session, server: Server, sent: AppendRequest) -
     transaction.check_writable()
     collection = await server.queries.collection(sent.topic)
     message = AppendRequest(partition=-1, records=log_records.as_arrow(sent).records)
-    if any(marker in message.records for marker in (MARKER, ERASURE, CLOCK)):
+    if any(marker in message.records for marker in (MARKER, ERASURE, CLOCK, FOLD)):
         raise invalid("a transaction takes only documents; use DELETE to delete rows")
     if message.records and (records := log_records.decode(message.records).num_rows):
         message.commit.inspects = True

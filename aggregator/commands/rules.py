@@ -13,7 +13,14 @@ from aggregator.commands.parts import Parts
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
 from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
-from aggregator.commands.views import AlterView, CreateView, RefreshView, ShowCreateView, ShowViews
+from aggregator.commands.views import (
+    AlterView,
+    CreateView,
+    RefreshView,
+    RetainTotals,
+    ShowCreateView,
+    ShowViews,
+)
 from aggregator.commands.writes.add_columns import AddColumns
 from aggregator.commands.writes.create import CreateCollection, CreateIndex
 from aggregator.commands.writes.delete import Delete
@@ -84,7 +91,7 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
         case Rename(name, new_name):
             # The caller may have more privileges on the new name, and so could read the rows.
             return [(Right.DEFINE, name), (Right.QUERY, name), (Right.DEFINE, new_name)]
-        case SetOptions(name=name):
+        case SetOptions(name=name) | RetainTotals(name=name):
             return [(Right.DEFINE, name)]
         case SetReplicas(name=name):
             return [(Right.OPERATE, name)]

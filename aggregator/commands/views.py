@@ -10,6 +10,8 @@ from aggregator.commands import ambiguous_names
 from aggregator.commands.definitions import DEFINED, Creation, select_text, wait_for_revision
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, plain_name, reader_after
+from aggregator.commands.totals import FOREVER, KeptView, describe_totals, retention_text
+from aggregator.commands.writes.set_options import SetOptions
 from aggregator.execution.model import Run
 from aggregator.statement import privileges, views
 from aggregator.statement.reader_values import with_explicit_user
@@ -18,23 +20,27 @@ from aggregator.transactions.transaction import TRANSACTION
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Version
 from alder.catalog.field_types import quote
+from alder.catalog.periods import parse_period
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, tokens
 from alder.v1 import catalog_pb2
+from alder_common.sql.token_reader import TokenReader
 
 _CREATE_FORM: Final = (
-    "CREATE [OR REPLACE] [MATERIALIZED] VIEW [IF NOT EXISTS] NAME [(COLUMNS)] AS SELECT ..."
+    "CREATE [OR REPLACE] [MATERIALIZED] VIEW [IF NOT EXISTS] NAME [(COLUMNS)] "
+    "[WITH (retain = 'PERIOD')] AS SELECT ..."
 )
 _REFRESH_FORM: Final = "REFRESH MATERIALIZED VIEW [CONCURRENTLY] NAME"
-_ALTER_FORM: Final = "ALTER VIEW NAME SET (accelerate = true) or (accelerate = false)"
+_ALTER_FORM: Final = "ALTER VIEW NAME SET (accelerate = true or false), or SET (retain = 'PERIOD')"
 
 
 @dataclass(frozen=True, slots=True)
 class CreateView:
     """Creates a new version of a view. The names in ``columns`` rename the first result columns.
 
-    A ``materialized`` view is accelerated if its query allows that.
+    A ``materialized`` view is accelerated if its query allows that. With ``retain_us``, it keeps
+    its totals when the rows expire, and so does any later version; 0 keeps them forever.
     """
 
     always_runs: ClassVar[bool] = False
@@ -43,6 +49,7 @@ class CreateView:
     columns: tuple[str, ...]
     sql: str
     materialized: bool = False
+    retain_us: int | None = None
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the name and the new version number."""
@@ -55,10 +62,20 @@ class CreateView:
         self._check_names(schema.names)
         version = await ambiguous_names.checked(run, server, version, is_view=True)
         name = self.creation.name
-        stays = self.creation.if_not_exists and name in server.follower.snapshot.definitions
-        answer = await self.creation.define(run, server, version)
-        if self.materialized and not stays:
-            return replace(answer, warnings=await self._accelerate(run, server))
+        known = server.follower.snapshot.definitions.get(name)
+        if self.creation.if_not_exists and known:
+            return await self.creation.define(run, server, version)
+        if self.retain_us is not None or (known and known.totals and self.creation.or_replace):
+            # Its query is rewritten, which would change the names that it does not give.
+            names = (*self.columns, *schema.names[len(self.columns) :])
+            kept = KeptView(self.creation, replace(version, columns=names), self.retain_us)
+            answer = await kept.define(run, server)
+        else:
+            answer = await self.creation.define(run, server, version)
+        if self.materialized:
+            return replace(
+                answer, warnings=[*answer.warnings, *await self._accelerate(run, server)]
+            )
         return answer
 
     async def _accelerate(self, run: Run, server: Server) -> list[str]:
@@ -120,6 +137,28 @@ class AlterView:
 
 
 @dataclass(frozen=True, slots=True)
+class RetainTotals:
+    """Changes how long a view keeps its totals, which is the retention of their collection."""
+
+    always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = [("name", "VARCHAR")]
+    name: str
+    retain_us: int
+
+    async def run(self, run: Run, server: Server) -> Answer:
+        """Returns one row with the view's name."""
+        view = (await server.queries.views([self.name])).get(self.name)
+        if view is None or view.stored is None:
+            raise invalid(
+                f"{self.name} keeps no totals; use ALTER TABLE for a collection, or CREATE OR "
+                "REPLACE MATERIALIZED VIEW ... WITH (retain = ...)"
+            )
+        request = catalog_pb2.AlterCollectionRequest(retain_us=self.retain_us)
+        altered = await SetOptions(view.stored.collection, False, request).run(run, server)
+        return replace(Answer.of_rows(self.result, [(view.name,)]), warnings=altered.warnings)
+
+
+@dataclass(frozen=True, slots=True)
 class RefreshView:
     """``REFRESH MATERIALIZED VIEW``, which does nothing because every view is always current."""
 
@@ -145,7 +184,7 @@ class ShowViews:
     result: ClassVar[Columns] = [
         ("name", "VARCHAR"), ("version", "INTEGER"), ("reads", "VARCHAR[]"),
         ("accelerated", "BOOLEAN"), ("segments_ready", "BIGINT"), ("segments_total", "BIGINT"),
-        ("sql", "VARCHAR"),
+        ("sql", "VARCHAR"), ("retain", "VARCHAR"), ("uncounted", "BIGINT"),
     ]  # fmt: skip
 
     async def run(self, run: Run, server: Server) -> Answer:
@@ -157,7 +196,8 @@ class ShowViews:
                 newest = one.newest
                 shown = privileges.may_see_text(run.rights, one.name, newest)
                 reads, sql = (list(newest.reads), newest.sql) if shown else (None, None)
-                rows.append((one.name, newest.number, reads, one.accelerate, *progress, sql))
+                kept = await describe_totals(run, server, one) if shown else (None, None)
+                rows.append((one.name, newest.number, reads, one.accelerate, *progress, sql, *kept))
         return Answer.of_rows(self.result, rows)
 
 
@@ -185,6 +225,10 @@ class ShowCreateView:
             run.rights.require(Right.DEFINE, found.name)
         names = f" ({', '.join(map(quote, version.columns))})" if version.columns else ""
         sql = f"CREATE VIEW {found.name}{names} AS {version.sql}"
+        if found.stored:
+            retain = retention_text(found.stored.retain_us)
+            head = f"CREATE MATERIALIZED VIEW {found.name}{names} WITH (retain = '{retain}')"
+            sql = f"{head} AS {version.sql}"
         return Answer.of_rows(self.result, [(found.name, version.number, sql)])
 
 
@@ -196,7 +240,7 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
             return ShowViews()
         case ["SHOW", "CREATE", "VIEW", *_]:
             return ShowCreateView(only_table(sql, "SHOW CREATE VIEW"))
-        case ["ALTER", "VIEW", *_]:
+        case ["ALTER", "VIEW", *_] | ["ALTER", "MATERIALIZED", "VIEW", *_]:
             return _alter_view(sql)
         case ["REFRESH", *_]:
             sql = _without_data_clause(sql)
@@ -207,9 +251,12 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
             return RefreshView(name)
     if begun := Creation.parse(sql, first, "MATERIALIZED VIEW", _CREATE_FORM):
         creation, reader = begun
-        columns = reader.names()
+        columns, retain_us = reader.names(), None
+        if reader.accept("WITH"):
+            reader.expect_all("(", "RETAIN")
+            retain_us = _read_retention(reader)
         select = _without_data_clause(select_text(reader))
-        return CreateView(creation, tuple(columns), select, materialized=True)
+        return CreateView(creation, tuple(columns), select, True, retain_us)
     if begun := Creation.parse(sql, first, "VIEW", _CREATE_FORM):
         creation, reader = begun
         columns = reader.names()
@@ -226,10 +273,30 @@ def _without_data_clause(sql: str) -> str:
     return sql
 
 
-def _alter_view(sql: str) -> AlterView:
-    reader = reader_after(sql, "ALTER VIEW", _ALTER_FORM)
+def _read_retention(reader: TokenReader) -> int:
+    """Consumes what follows the word ``retain``, including the closing parenthesis."""
+    reader.expect("=")
+    try:
+        retain_us = 0 if (text := reader.text()).lower() == FOREVER else parse_period(text)
+    except ValueError as error:
+        raise invalid(f"the option retain is invalid: {error}, or '{FOREVER}'") from None
+    if not retain_us and text.lower() != FOREVER:
+        raise invalid(f"retain can't be 0; give a period, or '{FOREVER}'")
+    reader.expect(")")
+    return retain_us
+
+
+def _alter_view(sql: str) -> AlterView | RetainTotals:
+    reader = reader_after(sql, "ALTER", _ALTER_FORM)
+    reader.accept("MATERIALIZED")
+    reader.expect("VIEW")
     name = reader.name()
-    reader.expect_all("SET", "(", "ACCELERATE", "=")
+    reader.expect_all("SET", "(")
+    if reader.expect("ACCELERATE", "RETAIN") == "RETAIN":
+        command = RetainTotals(name, _read_retention(reader))
+        reader.end()
+        return command
+    reader.expect("=")
     accelerate = reader.expect("TRUE", "FALSE") == "TRUE"
     reader.expect(")")
     reader.end()

@@ -115,6 +115,11 @@ def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) 
     Raises AlderError(INVALID_ARGUMENT) if the mapping has no positions for the collection, or if a
     position refers to an unknown partition.
     """
+    if collection.is_totals and EVERY_COLLECTION in vectors:
+        raise invalid(
+            f"the query reads {collection.name}, which has a view's stored groups and positions of "
+            "its own; name each collection, as in the positions of a result, or use AS OF TIMESTAMP"
+        )
     found = vectors.get(collection.name, vectors.get(EVERY_COLLECTION))
     if found is None:
         raise invalid(

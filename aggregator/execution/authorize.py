@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import partial
 from hashlib import blake2b
+from itertools import chain
 
 from msgspec import Struct
 
@@ -77,6 +78,11 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
         resolved = await _resolve(stamp, parsed, statements, metadata)
         prepared.resolved = prepared.resolved if stamp is None else resolved
     pinned, reads = resolved.pinned, resolved.reads
+    if resolved.names_unfolded_rows and not run.has_expanded_views:
+        raise forbidden("only a view that keeps totals may read rows that have expired")
+    if run.zone and any(view.stored for view in pinned.values()):
+        # Stored groups are in UTC, and a barrier is evaluated so too.
+        pinned = {key: replace(one, barrier=bool(one.stored)) for key, one in pinned.items()}
     if pinned or run.views:
         _note_views(run, pinned)
     if stamp is None or TEMPORARY_NAMES.get():
@@ -95,7 +101,10 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
         if run.zone:
             # Barriers are evaluated in UTC, and so must be the views that they read.
             lending |= {pinned[key].name for key in _inner_views(check.lending, reads)}
-        pinned = {key: replace(one, barrier=one.name in lending) for key, one in pinned.items()}
+        pinned = {
+            key: replace(one, barrier=one.barrier or one.name in lending)
+            for key, one in pinned.items()
+        }
     parsed = await _expanded(run, statements, parsed, pinned)
     if lending and parsed.open_pivot is not None and run.zone:
         utc_views.check_pivots(parsed.statement.node)
@@ -117,7 +126,9 @@ async def _check_session(
     if TEMPORARY_NAMES.get():
         stored = [await statements.statement(view.version.sql) for view in pinned.values()]
         tables = (name for one in stored + [parsed] * bool(run.version) for name in one.tables)
-        check_not_hidden((TableName.decode(name).name for name in tables), "a view or saved query")
+        names = [TableName.decode(name).name for name in tables]
+        names += (view.stored.collection for view in pinned.values() if view.stored)
+        check_not_hidden(names, "a view or saved query")
 
 
 def _hash_definitions(
@@ -177,7 +188,9 @@ async def _resolve(
         key: views.tables_of(view.version, (await statements.statement(view.version.sql)).tables)
         for key, view in pinned.items()
     }
-    return ResolvedNames(stamp, [*map(TableName.decode, parsed.tables)], pinned, reads)
+    tables = [*map(TableName.decode, parsed.tables)]
+    is_unfolded = (table.unfolded_for_us is not None for table in chain(tables, *reads.values()))
+    return ResolvedNames(stamp, tables, pinned, reads, any(is_unfolded))
 
 
 def _note_views(run: Run, pinned: views.Views) -> None:

@@ -22,7 +22,7 @@ def is_plain_read(run: Run, at: Cut) -> bool:
     request = run.request
     is_steered = request.no_direct_lookup or request.no_code_kernels or request.no_index_kinds
     reads_others = at.except_at or run.record_ranges or run.may_read_stored or OWN_CHANGES.get()
-    return not (is_steered or reads_others)
+    return not (is_steered or reads_others or at.has_unfolded_rows)
 
 
 def address_request(run: Run, collection: Collection, plan_id: int = 0) -> leaf_pb2.FragmentRequest:
@@ -59,13 +59,22 @@ def build_request(
         request.except_at.CopyFrom(except_at.to_proto())
     if read.collection in run.record_ranges:
         request.record_range.CopyFrom(run.record_ranges[read.collection])
+    _name_unfolded_rows(run, read, request)
     if colocated is not None:
         request.joined.CopyFrom(_joined_rows(run, at, colocated))
+        _name_unfolded_rows(run, colocated, request.joined)
     if OWN_CHANGES.get():
         _name_own_changes(run, read, request)
         if colocated is not None:
             _name_own_changes(run, colocated, request.joined)
     return request
+
+
+def _name_unfolded_rows(
+    run: Run, read: Read, request: leaf_pb2.FragmentRequest | leaf_pb2.JoinedRows
+) -> None:
+    if (retain_us := TableName.decode(read.collection).unfolded_for_us) is not None:
+        request.unfolded.CopyFrom(leaf_pb2.UnfoldedRows(retain_us=retain_us, folding=run.folding))
 
 
 def _name_own_changes(

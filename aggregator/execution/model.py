@@ -113,6 +113,10 @@ class Run:
     """The saved query that the statement executes, if any."""
     may_read_stored: bool = False
     """Only ERASE and the comparison of gone files may read rows beyond retention and history."""
+    has_expanded_views: bool = False
+    """Its tree was built from views, and so may read the unfolded rows of a collection."""
+    folding: bytes = b""
+    """The record of a fold. If set, only the unfolded rows that this fold takes are read."""
     settles_files: bool = False
     """The query compares the rows of gone files, so it reads past what holds back others."""
     writes_to: str = ""
@@ -245,6 +249,11 @@ class Cut:
     def tables(self) -> Tables:
         """What the planner needs. Like the next properties, it serves all queries at this cut."""
         return Tables(self.collections, self.states)
+
+    @cached_property
+    def has_unfolded_rows(self) -> bool:
+        """True if one of the tables belongs to a view that keeps totals."""
+        return any(TableName.decode(name).unfolded_for_us is not None for name in self.collections)
 
     @cached_property
     def all_warnings(self) -> Sequence[str]:

@@ -138,7 +138,7 @@ class PinnedCut(Struct, frozen=True, array_like=True):
 
 
 def _key(table: str, collection: Collection) -> str:
-    return TableName(collection.name, as_of=TableName.decode(table).as_of).encode()
+    return replace(TableName.decode(table), name=collection.name).encode()
 
 
 def _hash_definition(collection: Collection) -> int:

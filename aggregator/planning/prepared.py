@@ -29,6 +29,7 @@ class ResolvedNames(NamedTuple):
     tables: Sequence[TableName]
     pinned: Views
     reads: Mapping[str, Sequence[TableName]]
+    names_unfolded_rows: bool
 
 
 class PreparedStatement:

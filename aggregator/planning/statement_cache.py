@@ -125,7 +125,7 @@ class StatementCache:
             return parsed
         key = frozenset(pinned.items())
         if (expanded := self._rewritten(parsed, key)) is None:
-            texts = [view.version.sql for view in pinned.values()]
+            texts = [text for view in pinned.values() for text in view.texts]
             selects = {sql: await self.statement(sql) for sql in texts}
 
             def expand(statement: Statement) -> Statement:

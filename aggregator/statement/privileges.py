@@ -134,6 +134,8 @@ class Check:
 
     def _enter(self, who: Identity, key: str, past: bool) -> None:
         view, tables = self.pinned[key], self.reads[key]
+        if view.stored:
+            self.collections.add(view.stored.collection)
         if not may_query(who, tables, self.snapshot):
             if past:
                 raise needs_own_privileges("AS OF", view.name)

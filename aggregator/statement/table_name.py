@@ -22,7 +22,7 @@ _DEFAULT_SCHEMAS: Final = frozenset(
 )
 _KINDS: Final = {POSITION[0]: POSITION, TIMESTAMP[0]: TIMESTAMP, STORED[0]: STORED}
 _ENCODED: Final = re.compile(
-    r"(?P<name>[^@]+)(?:@(?P<version>\d{1,18}))?"
+    r"(?P<name>[^@]+)(?:@(?P<version>\d{1,18}))?(?:@U(?P<unfolded>\d{1,18}))?"
     r"(?:@@(?:D(?P<unless>[^@]*)@)?(?P<kind>[PST])(?P<text>.*))?",
     re.DOTALL,
 )
@@ -60,12 +60,14 @@ class TableName:
     """A table name from a statement, with an optional view version and an optional AS OF.
 
     Without a version, the name means the newest version. Without an AS OF, it means the current
-    rows.
+    rows. ``unfolded_for_us`` is the retention of a view that keeps totals, if the table stands for
+    the rows that such a view adds to its stored groups. Users can't write that.
     """
 
     name: str
     version: int | None = None
     as_of: AsOf | None = None
+    unfolded_for_us: int | None = None
 
     @classmethod
     @lru_cache(64)
@@ -77,11 +79,13 @@ class TableName:
         version = int(found["version"]) if found["version"] else None
         kind = _KINDS.get(found["kind"])
         as_of = AsOf(kind, found["text"], found["unless"]) if kind is not None else None
-        return cls(found["name"], version, as_of)
+        unfolded_for_us = int(found["unfolded"]) if found["unfolded"] else None
+        return cls(found["name"], version, as_of, unfolded_for_us)
 
     def encode(self) -> str:
         """Encodes name, version and AS OF as one identifier. A plain name is unchanged."""
         version = "" if self.version is None else f"@{self.version}"
+        version += "" if self.unfolded_for_us is None else f"@U{self.unfolded_for_us}"
         moment = ""
         if self.as_of is not None:
             except_at = "" if self.as_of.except_at is None else f"D{self.as_of.except_at}@"

@@ -14,11 +14,13 @@ columns of the reader's query either.
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from aggregator.functions.allowed import OF_READER
 from aggregator.statement import barriers, published, tables_read
 from aggregator.statement.barriers import Barrier
 from aggregator.statement.table_name import TableName
+from aggregator.statement.totals import Groups
 from alder.catalog.definitions import Definition, Version, no_version
 from alder.catalog.model import Snapshot
 from alder.common_errors import over_limit, unsupported
@@ -27,17 +29,32 @@ from alder_common.syntax.nodes import BaseTable, Cte, DerivedTable, Query, Selec
 from alder_common.syntax.parsing import NODES_MAX, Statement
 
 
+class StoredGroups(NamedTuple):
+    """The collection with a view's groups, its retention, and the version that defines them."""
+
+    collection: str
+    retain_us: int
+    version: Version
+
+
 @dataclass(frozen=True, slots=True)
 class Pinned:
     """The version of a view that a query uses. ``name`` is spelled as in the catalog.
 
     ``barrier``: the view hides data from this reader; see :mod:`aggregator.statement.barriers`.
+    ``stored``: the view keeps totals; see :mod:`aggregator.statement.totals`.
     """
 
     name: str
     version: Version
     accelerate: bool = False
     barrier: bool = False
+    stored: StoredGroups | None = None
+
+    @property
+    def texts(self) -> list[str]:
+        """The statements that its expansion needs."""
+        return [self.version.sql, *([self.stored.version.sql] if self.stored else [])]
 
 
 Views = Mapping[str, Pinned]
@@ -56,9 +73,18 @@ def pin_views(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
         view = view_of(TableName.decode(name).name, snapshot) if name not in found else None
         if view is not None:
             version = _version(view, TableName.decode(name).version)
-            found[name] = Pinned(view.name, version, view.accelerate)
+            found[name] = Pinned(
+                view.name, version, view.accelerate, stored=_stored(view, snapshot)
+            )
             waiting += version.reads
     return found
+
+
+def _stored(view: Definition, snapshot: Snapshot) -> StoredGroups | None:
+    if view.totals is None:
+        return None
+    retain_us = snapshot.collections[view.totals.collection].settings.retain_us
+    return StoredGroups(view.totals.collection, retain_us, _version(view, view.totals.version))
 
 
 def view_of(name: str, snapshot: Snapshot) -> Definition | None:
@@ -167,7 +193,7 @@ class _Expansion:
                 key = _key(view, name)
                 self._uses[key] += 1
                 if key not in self._parts:
-                    node = published.attach_bindings(self.parsed[view.version.sql], view.version)
+                    node = self._query_of(view)
                     node = node.replace(is_postgres=bool(node.is_postgres), is_view=True)
                     if not view.version.is_bound and tree.calls(node, OF_READER):
                         node = node.replace(is_strict=True)
@@ -177,6 +203,14 @@ class _Expansion:
             return table
 
         tables_read.map_tables(query, note)
+
+    def _query_of(self, view: Pinned) -> Query:
+        node = published.attach_bindings(self.parsed[view.version.sql], view.version)
+        if view.stored is None:
+            return node
+        collection, retain_us, version = view.stored
+        groups = Groups.of(published.attach_bindings(self.parsed[version.sql], version))
+        return groups.rewrite(node, collection, retain_us)
 
     def expand_query(self, query: Query, prefix: str) -> Query:
         """Replaces the views in the query with subqueries or CTEs."""
@@ -257,9 +291,10 @@ def _version(view: Definition, number: int | None) -> Version:
 def _text(part: _Part) -> str:
     """Returns a cache key that identifies a view and its version."""
     version = part.pinned.version
-    return "\0".join(
-        [part.pinned.name, str(version.number), *version.columns, *version.reads, version.sql]
-    )
+    texts = [part.pinned.name, str(version.number), *version.columns, *version.reads, version.sql]
+    if stored := part.pinned.stored:
+        texts += stored.collection, str(stored.retain_us), stored.version.sql
+    return "\0".join(texts)
 
 
 def _prefix(text: str) -> str:

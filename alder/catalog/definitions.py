@@ -10,6 +10,7 @@ from typing import Final
 
 from alder.auth.model import Publisher
 from alder.catalog.proto_fields import from_message, to_message
+from alder.catalog.totals import Totals
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 
@@ -123,24 +124,34 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """A view or a saved query with all its versions, which are numbered from 1."""
+    """A view or a saved query with all its versions, which are numbered from 1.
+
+    ``totals`` is set if the view keeps its groups when the rows expire.
+    """
 
     name: str
     kind: catalog_pb2.DefinitionKind
     versions: tuple[Version, ...]
     accelerate: bool = False
+    totals: Totals | None = None
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Definition) -> "Definition":
         """Converts a protobuf message to a view or saved query."""
         return from_message(
-            cls, message, versions=tuple(Version.from_proto(entry) for entry in message.versions)
+            cls,
+            message,
+            versions=tuple(Version.from_proto(entry) for entry in message.versions),
+            totals=Totals.from_proto(message.totals) if message.HasField("totals") else None,
         )
 
     def to_proto(self) -> catalog_pb2.Definition:
         """The definition as a protobuf message."""
         return to_message(
-            catalog_pb2.Definition, self, versions=[entry.to_proto() for entry in self.versions]
+            catalog_pb2.Definition,
+            self,
+            versions=[entry.to_proto() for entry in self.versions],
+            totals=self.totals and self.totals.to_proto(),
         )
 
     @property

@@ -26,6 +26,7 @@ from alder.catalog.shards import Replica, ReplicaState
 from alder.catalog.shards import Shard as Shard
 from alder.catalog.sources import Source
 from alder.catalog.table_copy import TableCopy
+from alder.catalog.totals import KeptRows
 from alder.catalog.verdicts import Verdict
 from alder.common_errors import invalid
 from alder.protocol import PROTOCOL
@@ -94,6 +95,7 @@ class CollectionSettings:
     - ``index_name``: the shipper's index that created the collection, or first wrote its keys.
     - ``retention``: the past of the two periods. The server sets it.
     - ``has_changed_indexes``: ``indexes`` was changed in place. The server sets it.
+    - ``kept_rows``: set by the server while a view keeps totals of the collection.
 
     The following settings need a collection with a key:
 
@@ -120,6 +122,7 @@ class CollectionSettings:
     index_name: str = ""
     retention: RetentionState = field(default_factory=RetentionState)
     has_changed_indexes: bool = False
+    kept_rows: KeptRows | None = None
 
     @property
     def periods(self) -> Periods:
@@ -161,6 +164,9 @@ class CollectionSettings:
             cluster_by_paths=tuple(message.cluster_by_paths),
             indexes=tuple(IndexSetting(entry.path, entry.kind) for entry in message.indexes),
             retention=RetentionState.from_proto(message.retention),
+            kept_rows=KeptRows.from_proto(message.kept_rows)
+            if message.HasField("kept_rows")
+            else None,
         )
 
     def to_proto(self) -> catalog_pb2.CollectionSettings:
@@ -173,6 +179,7 @@ class CollectionSettings:
                 catalog_pb2.IndexSetting(path=entry.path, kind=entry.kind) for entry in self.indexes
             ],
             retention=self.retention.to_proto(),
+            kept_rows=self.kept_rows and self.kept_rows.to_proto(),
         )
 
 
@@ -207,6 +214,7 @@ class Collection:
     - ``file_decisions``: how its files were read; see :mod:`alder.catalog.conventions`.
     - ``log_moved``: its log was moved to Kafka, but the id of its topic is that of one on disk.
     - ``first_name``: the name under which it was created, if it was renamed.
+    - ``is_totals``: it has the groups of a view; see :mod:`alder.catalog.totals`.
     """
 
     name: str
@@ -245,6 +253,7 @@ class Collection:
     has_commits: bool = False
     had_commits: bool = False
     first_name: str = ""
+    is_totals: bool = False
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":

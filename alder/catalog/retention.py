@@ -53,7 +53,8 @@ def oldest_kept_us(time_us: int, retain_us: int, lead_us: int) -> int:
 class RetentionState:
     """The past of a collection's periods. Times are in microseconds since 1970.
 
-    - ``created_us``: when its clock began; 0 if it is from a release without clock records.
+    - ``created_us``: when its clock began; 0 if it had no periods then, or is from a release
+      without clock records.
     - ``lineage``: counts the rebuilds that gave it other periods. Such a rebuild reads clock
       records that were written for another retention, and uses only their times.
     - ``first_change_us``: when its periods were first changed in place; 0 if never.

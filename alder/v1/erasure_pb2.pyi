@@ -102,7 +102,7 @@ class TextCondition(_message.Message):
     def __init__(self, pattern: _Optional[str] = ..., all_of: _Optional[_Iterable[_Union[TextCondition, _Mapping]]] = ..., any_of: _Optional[_Iterable[_Union[TextCondition, _Mapping]]] = ...) -> None: ...
 
 class FindRecordsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "at", "keys", "quarantined", "shards", "key_search", "newest", "withdrawn")
+    __slots__ = ("collection", "collection_id", "at", "keys", "quarantined", "shards", "key_search", "newest", "withdrawn", "fold_state")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     AT_FIELD_NUMBER: _ClassVar[int]
@@ -112,6 +112,7 @@ class FindRecordsRequest(_message.Message):
     KEY_SEARCH_FIELD_NUMBER: _ClassVar[int]
     NEWEST_FIELD_NUMBER: _ClassVar[int]
     WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
+    FOLD_STATE_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     at: _common_pb2.PositionVector
@@ -121,7 +122,8 @@ class FindRecordsRequest(_message.Message):
     key_search: KeySearch
     newest: RecordSet
     withdrawn: _containers.RepeatedCompositeFieldContainer[WithdrawnRange]
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., quarantined: _Optional[_Union[TextCondition, _Mapping]] = ..., shards: _Optional[_Iterable[int]] = ..., key_search: _Optional[_Union[KeySearch, _Mapping]] = ..., newest: _Optional[_Union[RecordSet, _Mapping]] = ..., withdrawn: _Optional[_Iterable[_Union[WithdrawnRange, _Mapping]]] = ...) -> None: ...
+    fold_state: bool
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., quarantined: _Optional[_Union[TextCondition, _Mapping]] = ..., shards: _Optional[_Iterable[int]] = ..., key_search: _Optional[_Union[KeySearch, _Mapping]] = ..., newest: _Optional[_Union[RecordSet, _Mapping]] = ..., withdrawn: _Optional[_Iterable[_Union[WithdrawnRange, _Mapping]]] = ..., fold_state: _Optional[bool] = ...) -> None: ...
 
 class KeySearch(_message.Message):
     __slots__ = ("records", "only_deleted")
@@ -132,7 +134,7 @@ class KeySearch(_message.Message):
     def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., only_deleted: _Optional[bool] = ...) -> None: ...
 
 class FindRecordsResponse(_message.Message):
-    __slots__ = ("records", "current", "quarantined", "has_removed_rows", "forgotten", "keys", "has_keys_without_rows", "hides_rows")
+    __slots__ = ("records", "current", "quarantined", "has_removed_rows", "forgotten", "keys", "has_keys_without_rows", "hides_rows", "fold_state")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     CURRENT_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +143,7 @@ class FindRecordsResponse(_message.Message):
     KEYS_FIELD_NUMBER: _ClassVar[int]
     HAS_KEYS_WITHOUT_ROWS_FIELD_NUMBER: _ClassVar[int]
     HIDES_ROWS_FIELD_NUMBER: _ClassVar[int]
+    FOLD_STATE_FIELD_NUMBER: _ClassVar[int]
     records: RecordSet
     current: RecordSet
     quarantined: int
@@ -149,7 +152,26 @@ class FindRecordsResponse(_message.Message):
     keys: _containers.RepeatedScalarFieldContainer[str]
     has_keys_without_rows: bool
     hides_rows: bool
-    def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., current: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., forgotten: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., has_keys_without_rows: _Optional[bool] = ..., hides_rows: _Optional[bool] = ...) -> None: ...
+    fold_state: ShardsFoldState
+    def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., current: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., forgotten: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., has_keys_without_rows: _Optional[bool] = ..., hides_rows: _Optional[bool] = ..., fold_state: _Optional[_Union[ShardsFoldState, _Mapping]] = ...) -> None: ...
+
+class ShardsFoldState(_message.Message):
+    __slots__ = ("shards", "shards_keeping", "time_us", "oldest_us", "last", "repeats", "uncounted")
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_KEEPING_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_US_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    REPEATS_FIELD_NUMBER: _ClassVar[int]
+    UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
+    shards: int
+    shards_keeping: int
+    time_us: int
+    oldest_us: int
+    last: bytes
+    repeats: RecordSet
+    uncounted: int
+    def __init__(self, shards: _Optional[int] = ..., shards_keeping: _Optional[int] = ..., time_us: _Optional[int] = ..., oldest_us: _Optional[int] = ..., last: _Optional[bytes] = ..., repeats: _Optional[_Union[RecordSet, _Mapping]] = ..., uncounted: _Optional[int] = ...) -> None: ...
 
 class WithdrawnRange(_message.Message):
     __slots__ = ("source", "partition", "begin", "end")

@@ -398,7 +398,7 @@ class KeyFilter(_message.Message):
     def __init__(self, column: _Optional[str] = ..., sql_type: _Optional[str] = ..., keys: _Optional[bytes] = ...) -> None: ...
 
 class JoinedRows(_message.Message):
-    __slots__ = ("name", "collection", "collection_id", "epoch", "shards", "at", "columns", "terms", "latest", "all_stored", "own_changes")
+    __slots__ = ("name", "collection", "collection_id", "epoch", "shards", "at", "columns", "terms", "latest", "all_stored", "own_changes", "unfolded")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -410,6 +410,7 @@ class JoinedRows(_message.Message):
     LATEST_FIELD_NUMBER: _ClassVar[int]
     ALL_STORED_FIELD_NUMBER: _ClassVar[int]
     OWN_CHANGES_FIELD_NUMBER: _ClassVar[int]
+    UNFOLDED_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection: str
     collection_id: int
@@ -421,7 +422,8 @@ class JoinedRows(_message.Message):
     latest: bool
     all_stored: bool
     own_changes: OwnChanges
-    def __init__(self, name: _Optional[str] = ..., collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., columns: _Optional[_Iterable[_Union[ColumnBinding, _Mapping]]] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., latest: _Optional[bool] = ..., all_stored: _Optional[bool] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
+    unfolded: UnfoldedRows
+    def __init__(self, name: _Optional[str] = ..., collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., columns: _Optional[_Iterable[_Union[ColumnBinding, _Mapping]]] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., latest: _Optional[bool] = ..., all_stored: _Optional[bool] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ..., unfolded: _Optional[_Union[UnfoldedRows, _Mapping]] = ...) -> None: ...
 
 class WantedGroups(_message.Message):
     __slots__ = ("threshold", "keys", "all", "apart", "known")
@@ -511,7 +513,7 @@ class AssumedState(_message.Message):
     def __init__(self, schemas: _Optional[_Iterable[int]] = ..., reads_newest: _Optional[bool] = ...) -> None: ...
 
 class FragmentRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explains", "shape_id", "plan_id", "lookup", "hands_over_only_few", "assumed", "record_range", "own_changes")
+    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "unfolded", "explains", "shape_id", "plan_id", "lookup", "hands_over_only_few", "assumed", "record_range", "own_changes")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -531,6 +533,7 @@ class FragmentRequest(_message.Message):
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     ALL_STORED_FIELD_NUMBER: _ClassVar[int]
+    UNFOLDED_FIELD_NUMBER: _ClassVar[int]
     EXPLAINS_FIELD_NUMBER: _ClassVar[int]
     SHAPE_ID_FIELD_NUMBER: _ClassVar[int]
     PLAN_ID_FIELD_NUMBER: _ClassVar[int]
@@ -558,6 +561,7 @@ class FragmentRequest(_message.Message):
     traceparent: str
     user: str
     all_stored: bool
+    unfolded: UnfoldedRows
     explains: bool
     shape_id: int
     plan_id: int
@@ -566,7 +570,7 @@ class FragmentRequest(_message.Message):
     assumed: AssumedState
     record_range: RecordRange
     own_changes: OwnChanges
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explains: _Optional[bool] = ..., shape_id: _Optional[int] = ..., plan_id: _Optional[int] = ..., lookup: _Optional[_Union[Fragment, _Mapping]] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., unfolded: _Optional[_Union[UnfoldedRows, _Mapping]] = ..., explains: _Optional[bool] = ..., shape_id: _Optional[int] = ..., plan_id: _Optional[int] = ..., lookup: _Optional[_Union[Fragment, _Mapping]] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
 
 class RecordRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -930,3 +934,11 @@ class ReplicasResponse(_message.Message):
     storage_copies: _containers.RepeatedScalarFieldContainer[str]
     lost_objects: _containers.ScalarMap[str, int]
     def __init__(self, replicas: _Optional[_Iterable[_Union[ReplicaReport, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fragments: _Optional[_Iterable[_Union[Fragment, _Mapping]]] = ..., restarting: _Optional[bool] = ..., unused_replicas: _Optional[_Iterable[str]] = ..., storage_copies: _Optional[_Iterable[str]] = ..., lost_objects: _Optional[_Mapping[str, int]] = ...) -> None: ...
+
+class UnfoldedRows(_message.Message):
+    __slots__ = ("retain_us", "folding")
+    RETAIN_US_FIELD_NUMBER: _ClassVar[int]
+    FOLDING_FIELD_NUMBER: _ClassVar[int]
+    retain_us: int
+    folding: bytes
+    def __init__(self, retain_us: _Optional[int] = ..., folding: _Optional[bytes] = ...) -> None: ...

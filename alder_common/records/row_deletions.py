@@ -19,7 +19,7 @@ from alder.catalog.positions import PartitionKey
 
 MARKER: Final = b"\xffalder row deletion 1\n"
 DELETION: Final = "_deletion"
-"""A pushed column (binary) that is not stored. It has deletion, erasure and clock records."""
+"""A pushed column (binary) that is not stored. It has the records that every shard gets."""
 OFFSETS_MAX: Final = 50_000
 UNCOMMITTED: Final[PartitionKey] = ("uncommitted", 0)
 """Where a transaction sees its own rows. The offsets count its records for the collection from 0.

@@ -22,6 +22,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_common.records.clock_records import CLOCK
 from alder_common.records.erasures import ERASED, ERASURE
+from alder_common.records.folds import FOLD
 from alder_common.records.row_deletions import MARKER, RowDeletion, decode_truncation
 from alder_log import key_hashes
 from alder_log.reading import Reads
@@ -208,7 +209,7 @@ class Conditions:
         name, values = self._topic.spec.name, records[log_records.VALUE]
         offsets = np.arange(first_offset, first_offset + records.num_rows)
         is_special = np.zeros(len(values), np.bool_)
-        for marker in (MARKER, ERASURE, ERASED, CLOCK):
+        for marker in (MARKER, ERASURE, ERASED, CLOCK, FOLD):
             is_special |= pc.starts_with(values, marker).to_numpy()
         specials = values.filter(is_special).to_pylist()
         for value, offset in zip(specials, offsets[is_special], strict=True):

@@ -13,6 +13,7 @@ from alder.common_errors import forbidden
 from alder.v1 import alert_pb2, catalog_pb2, cluster_pb2, log_pb2
 from alder_common.records.clock_records import CLOCK
 from alder_common.records.erasures import ERASURE
+from alder_common.records.folds import FOLD
 from alder_common.records.row_deletions import MARKER
 from alder_common.rpc.caller import note_action
 from alder_log.commits.conditions import has_conditions
@@ -65,8 +66,8 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
         caller.require(Right.DELETE, name)
     if any(ERASURE in one for one in contents):
         raise forbidden("only the server may append erasure records; use ERASE")
-    if any(CLOCK in one for one in contents):
-        raise forbidden("only the server may append clock records; use ALTER TABLE ... SET")
+    if any(CLOCK in one or FOLD in one for one in contents):
+        raise forbidden("only the server may append the records at which rows expire")
 
 
 def _producer(caller: Identity, name: str, request: log_pb2.ProducerRequest) -> None:

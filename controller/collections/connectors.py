@@ -17,6 +17,7 @@ from alder.errors import AlderError
 from alder.v1 import catalog_pb2
 from alder_common.cluster.connectors import connector_id, slot_name
 from alder_common.interfaces.tiers import SourceReach
+from controller.collections.totals import check_can_keep
 
 _RECORD_KEY: Final = "_key"
 _RELEASE_S_MAX: Final = 20.0
@@ -47,6 +48,8 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
     added = [one for one in collection.sources if one.url in urls]
     if collection.settings.merge and any(one.is_history for one in added):
         raise invalid("all patches of a key must be in one source, so --merge can't have history")
+    if urls and collection.settings.kept_rows:
+        check_can_keep(collection)
     if urls and collection.has_lake_sources:
         check_lake_tables(collection)
     if not any(one.kind.is_database for one in collection.sources):

@@ -79,8 +79,9 @@ def created(
         settings=replace(
             kept,
             time_zone=checked_zone(kept.time_zone),
-            retention=RetentionState(created_us=topic.time_us if kept.retain_us else 0),
+            retention=RetentionState(created_us=topic.time_us if kept.removes_rows else 0),
             has_changed_indexes=False,
+            kept_rows=None,
         ),
         sources=requests.sources(
             request.source_urls, topic.topic_id, topic.partitions, request.within

@@ -6,8 +6,9 @@ from dataclasses import dataclass, replace
 
 from alder.auth.edit_privileges import edited_name
 from alder.auth.model import Right
-from alder.catalog.model import Collection, Snapshot, check_collection_name, next_name
-from alder.common_errors import conflict, over_limit, unsupported
+from alder.catalog.model import PRIVATE, Collection, Snapshot, check_collection_name, next_name
+from alder.catalog.totals import TOTALS_SUFFIX
+from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.v1 import catalog_pb2
 from alder_common.rpc.caller import IDENTITY
 from controller.changes import (
@@ -19,7 +20,7 @@ from controller.changes import (
     RemoveCollection,
     RemoveDefinition,
 )
-from controller.collections import columns, definitions, rebuild, requests
+from controller.collections import columns, definitions, rebuild, requests, totals
 from controller.settings import ControllerSettings
 
 EndOffsets = Callable[[Collection], tuple[int, ...]]
@@ -108,6 +109,8 @@ def apply_edits(
     edited = state
     for edit in edits:
         edited = edited.applied(_changes_of(edited, edit, settings, end_offsets))
+    edited = _drop_unused_totals(edited)
+    edited = edited.applied(list(totals.follow_views(state.snapshot, edited.snapshot)))
     _check_counts(state.snapshot, edited.snapshot, settings)
     return EditOutcome(state, edited)
 
@@ -161,6 +164,8 @@ def _changes_of(
             return definitions.rename_definition(snapshot, definition, new_name, settings)
         case "rename":
             return _rename(state, _serving(snapshot, name), edit.rename.new_name, end_offsets)
+        case "define" if edit.define.HasField("totals"):
+            return _define_with_totals(state, edit.define, settings, end_offsets)
         case "define":
             return definitions.defined(snapshot, edit.define, settings)
         case "undefine":
@@ -169,6 +174,45 @@ def _changes_of(
             return definitions.accelerated(snapshot, edit.accelerate)
         case _:
             return _add_columns(snapshot, _serving(snapshot, name), edit.add_columns)
+
+
+def _define_with_totals(
+    state: CatalogState,
+    request: catalog_pb2.DefineRequest,
+    settings: ControllerSettings,
+    end_offsets: EndOffsets,
+) -> Sequence[Change]:
+    """Adds a version of a view, and publishes the collection for its groups."""
+    changes = list[Change]()
+
+    def apply(more: Sequence[Change]) -> None:
+        nonlocal state
+        changes.extend(more)
+        state = state.applied(more)
+
+    apply(definitions.defined(state.snapshot, request, settings))
+    if not changes:
+        return ()
+    view, name = state.snapshot.definitions[request.name], request.name + TOTALS_SUFFIX
+    if view.totals:
+        apply(_drop(state, view.totals.collection))
+    private = _serving(state.snapshot, request.totals.private_name)
+    if private.name.partition(PRIVATE)[0] != name or not private.is_private:
+        raise invalid(f"the groups of {view.name} need a new private collection named {name}")
+    IDENTITY.get().require(Right.DEFINE, name)
+    apply(_rename(state, private, name, end_offsets))
+    apply(totals.begin_keeping(state.snapshot, view, request.totals, name))
+    return changes
+
+
+def _drop_unused_totals(state: CatalogState) -> CatalogState:
+    for name in totals.unused_totals(state.snapshot):
+        state = state.applied(_drop(state, name))
+    return state
+
+
+def _drop(state: CatalogState, name: str) -> Sequence[Change]:
+    return drop_changes(state, catalog_pb2.DropCollectionRequest(name=name))
 
 
 def _serving(snapshot: Snapshot, name: str) -> Collection:

@@ -65,7 +65,15 @@ def begun(
     if collection.collection_id != collection_id:
         raise conflict(f"{collection.name} was rebuilt or replaced; repeat the statement")
     number = 1 + max((one.number for one in collection.erasures), default=0)
-    remaining = *_sources(collection, RecordSet.decode(erasure.records)), *erasure.remaining
+    remaining = (
+        *_sources(collection, RecordSet.decode(erasure.records)),
+        *(
+            f"the groups of expired rows in {view.totals.collection}"
+            for view in snapshot.definitions.values()
+            if view.totals and view.totals.source == collection.name
+        ),
+        *erasure.remaining,
+    )
     kept = [*collection.erasures, replace(erasure, number=number, remaining=remaining)]
     while len(kept) > KEPT_MAX or sum(map(_size_bytes, kept)) > KEPT_BYTES_MAX:
         if not kept.pop(0).finished_us:

@@ -11,7 +11,7 @@ from alder.v1 import catalog_pb2, log_pb2
 from alder_common.cluster.log_reach import expired_in, missing_in_log
 from alder_common.interfaces.tiers import LogClient, SourceReach
 from alder_common.rpc.caller import IDENTITY
-from controller.collections import gone_files, rebuild, sources
+from controller.collections import gone_files, rebuild, sources, totals
 from controller.collections.columns import with_columns
 from controller.collections.connectors import check_lake_tables
 from controller.collections.redefinition import check_reveals_nothing, redefined
@@ -40,6 +40,7 @@ async def checked_copy(
         wanted = gone_files.without_gone(redefined(collection, request, ordinal_bits))
         check_reveals_nothing(IDENTITY.get(), collection, wanted)
         check_lake_tables(wanted)
+        totals.check_same_rows(collection, wanted)
         return wanted
 
     wanted = changed(serving)

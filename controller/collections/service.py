@@ -4,16 +4,13 @@ import time
 
 from alder.v1 import common_pb2
 from controller.collections import erasures, gone_files
-from controller.collections.handlers.editing import EditHandlers
 from controller.collections.handlers.ingestion import IngestionHandlers
 from controller.collections.handlers.lifecycle import LifecycleHandlers
 from controller.collections.handlers.records import RecordHandlers
 from controller.collections.handlers.schema import SchemaHandlers
 
 
-class CollectionRequests(
-    LifecycleHandlers, EditHandlers, SchemaHandlers, IngestionHandlers, RecordHandlers
-):
+class CollectionRequests(LifecycleHandlers, SchemaHandlers, IngestionHandlers, RecordHandlers):
     """The part of :class:`controller.service.Controller` that knows nothing of nodes and leases."""
 
     def collection_problems(self) -> list[common_pb2.Problem]:

@@ -33,6 +33,7 @@ from alder_common.fragments.lookup_call import LookupCall, values_of
 from alder_common.fragments.own_changes import reads_own_changes
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.logs.queries import QUERY_ID
+from alder_common.records.folds import Fold
 from alder_common.tasks.lanes import Workers
 from alder_common.tasks.watchdog import WATCHDOG, Owner
 from alder_common.telemetry.latency import LATENCIES, Timed
@@ -55,6 +56,7 @@ from leaf.node.served import ServedShard, ServedShards
 from leaf.node.threads import in_turn
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
+from leaf.rows.fold_marks import UnfoldedRead
 from leaf.scan.threads import ScanThreads
 from leaf.settings import LeafSettings
 from leaf.shard.overlay import with_uncommitted
@@ -78,12 +80,18 @@ class _CollectionRead:
     collection: Collection
     keys: list[ShardKey]
     cut: PositionVector | None
-    all_stored: bool
+    requested: leaf_pb2.FragmentRequest | leaf_pb2.JoinedRows
 
     def views(self, shards: Mapping[ShardKey, ServedShard]) -> dict[int, ShardView]:
         """The snapshot to read of each shard."""
         views = {key[1]: shards[key].view for key in self.keys}
-        return {n: one.with_all_stored() for n, one in views.items()} if self.all_stored else views
+        if self.requested.HasField("unfolded"):
+            unfolded = self.requested.unfolded
+            read = UnfoldedRead(unfolded.retain_us, Fold.decode(unfolded.folding))
+            return {number: view.with_unfolded(read) for number, view in views.items()}
+        if self.requested.all_stored:
+            return {number: view.with_all_stored() for number, view in views.items()}
+        return views
 
 
 @dataclass(eq=False, repr=False)
@@ -369,7 +377,7 @@ class FragmentCalls:
         collection = readiness.collection(requested.collection_id)
         keys = [(requested.collection_id, number) for number in requested.shards]
         if collection is not None and keys and readiness.are_ready(keys, both):
-            return _CollectionRead(collection, keys, cut, requested.all_stored)
+            return _CollectionRead(collection, keys, cut, requested)
         keys = await readiness.wait_for_shards(requested.collection_id, requested.shards)
         by_id = partial(readiness.collection, requested.collection_id)
         await readiness.wait_for(lambda: by_id() is not None, self.settings.follow_wait_s)
@@ -381,7 +389,7 @@ class FragmentCalls:
         check_complete({key: shard for key in keys if (shard := self.shards.get(key))})
         if both is not None:
             await readiness.wait_for_cut(keys, both, timeout_s)
-        return _CollectionRead(collection, keys, cut, requested.all_stored)
+        return _CollectionRead(collection, keys, cut, requested)
 
     async def _run[T](
         self,

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.v1.erasure_pb2 import FindRecordsRequest, FindRecordsResponse
 from alder_common.records.erasures import Offsets, RecordSet, text_matches
+from leaf.calls.fold_state import report_fold_state
 from leaf.calls.readiness import Readiness
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import Shards
@@ -63,6 +64,7 @@ async def find_records(
         find = _search_keys if request.HasField("key_search") else _search
         find = _search_hidden if request.withdrawn else find
         find = _search_owners if request.HasField("newest") else find
+        find = report_fold_state if request.fold_state else find
         for shard in held.values():
             search = partial(find, shard, request, response, cancellation.check)
             await interruptible(threads, search, cancellation, timeout_s)

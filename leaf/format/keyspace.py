@@ -55,7 +55,7 @@ SEGMENT_FAMILIES: Final = (COLUMNS, POSTINGS)
 
 LEAF_FORMAT: Final = b"7"
 LEAF_FORMATS_READ: Final = (b"5", b"6", LEAF_FORMAT)
-"""6 added archived tombstones and objects. 7 added the next two keys, and clock marks."""
+"""6 added archived tombstones and objects. 7 added the next two keys, clock marks and folds."""
 RULES_KEY: Final = b"rules"
 """The key of the version of the rules that the replica has been migrated to."""
 BASELINE_KEY: Final = b"baseline"
@@ -85,6 +85,8 @@ DELETION_PREFIX: Final = b"deletion:"
 """Deletion records whose rows the shard has not reached yet, as they are in the log."""
 CLOCK_PREFIX: Final = b"clock:"
 """The clock records of the history (:mod:`leaf.rows.clock_marks`)."""
+FOLD_PREFIX: Final = b"fold:"
+"""The fold records of the history, as they are in the log."""
 SETTLED_PREFIX: Final = b"settled:"
 """The key prefix of quarantined records that a user has dropped or redriven.
 
@@ -217,6 +219,11 @@ def deletion_location(key: bytes) -> tuple[int, int]:
 def clock_key(offset: int) -> bytes:
     """The key of a clock mark."""
     return CLOCK_PREFIX + _U64.pack(offset)
+
+
+def fold_key(offset: int) -> bytes:
+    """The key of a fold record."""
+    return FOLD_PREFIX + _U64.pack(offset)
 
 
 def tombstone_key(number: int) -> bytes:

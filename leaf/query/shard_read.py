@@ -36,6 +36,7 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.rare_values import RareValues
 from leaf.snapshot.selection import SelectedRows
+from leaf.snapshot.unfolded import unfolded_at
 from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
 
@@ -254,6 +255,7 @@ def _changed_rows(
     view: ShardView, at: Visibility, except_at: PositionVector, cancellation: Cancellation
 ) -> _Changed:
     """The rows that only one of two cuts has. Subscriptions ask for the same ones in turn."""
+    assert view.unfolded is None, "a view with totals is compared by its results"
     known: tuple[PositionVector, _Changed] | None = view.derived.get("changes")
     if known is not None and known[1].changes.at is at and known[0].offsets == except_at.offsets:
         count_lookup(Cache.VISIBLE_ROWS, True)
@@ -306,7 +308,10 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
             None,
             **{BEFORE_HISTORY_KEY: "true"},
         )
-    found = Visibility(view, ends, view.log_time.oldest_us(ends))
+    if view.unfolded:
+        found = unfolded_at(view, cut, view.unfolded)
+    else:
+        found = Visibility(view, ends, view.log_time.oldest_us(ends))
     if keeps and found.is_current:
         view.derived["visibility"] = cut, found
     return found

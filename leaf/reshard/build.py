@@ -27,7 +27,7 @@ from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
 from leaf.remote.reading import ObjectStorage
-from leaf.reshard.clock import clock_marks, step_starts
+from leaf.reshard.clock import clock_marks, folds, step_starts
 from leaf.reshard.deletions import copy_pending, copy_tombstones
 from leaf.reshard.keys import KeyCopier
 from leaf.reshard.parent import Child, Parent, too_far_apart
@@ -171,4 +171,6 @@ def _meta(
         meta[keyspace.stream_key(stream)] = keyspace.encode_stream(timed)
     for mark in clock_marks(parents):
         meta[keyspace.clock_key(mark.offset)] = keyspace.encode_mark(mark)
+    for offset, fold in folds(parents).items():
+        meta[keyspace.fold_key(offset)] = fold.encode()
     return meta

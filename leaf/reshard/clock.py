@@ -12,10 +12,12 @@ from dataclasses import replace
 import numpy as np
 
 from alder_common.records.clock_records import CLOCK_PARTITION
+from alder_common.records.folds import Fold
 from leaf.reshard.parent import Parent
 from leaf.rows.clock_marks import ClockMark
 from leaf.rows.retention import StepStart
 from leaf.rows.row_ids import places_of
+from leaf.snapshot.view import ShardView
 
 
 def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
@@ -51,13 +53,20 @@ def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
 
 
 def clock_marks(parents: Sequence[Parent]) -> list[ClockMark]:
-    """The clock records of the new shard.
+    """The clock records of the new shard."""
+    end = parents[0].child.at[CLOCK_PARTITION]
+    return [mark for mark in _furthest(parents).log_time.marks if mark.offset < end]
 
-    They come from the parent that is furthest ahead, whose history is the shortest.
-    """
-    ahead = max(parents, key=lambda parent: parent.view.positions[CLOCK_PARTITION])
-    end = ahead.child.at[CLOCK_PARTITION]
-    return [mark for mark in ahead.view.log_time.marks if mark.offset < end]
+
+def folds(parents: Sequence[Parent]) -> dict[int, Fold]:
+    """The fold records of the new shard, by offset."""
+    end = parents[0].child.at[CLOCK_PARTITION]
+    return {at: fold for at, fold in _furthest(parents).folds.by_offset.items() if at < end}
+
+
+def _furthest(parents: Sequence[Parent]) -> ShardView:
+    """The parent that is furthest ahead has the shortest history, and so decides the child's."""
+    return max((one.view for one in parents), key=lambda view: view.positions[CLOCK_PARTITION])
 
 
 def _rising(starts: Iterable[StepStart]) -> tuple[StepStart, ...]:

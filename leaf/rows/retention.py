@@ -163,19 +163,28 @@ class LogTime:
         The cut is given as one row id per source partition: the first row id after the cut.
         """
         places = self.step_floors()
-        if old_marks := self._old_marks():
+        if self.marks:
             places += [0] * (self.clock_stream + 1 - len(places))
-            after_mark = (self.marks.offsets[old_marks - 1] + 1) << self.ordinal_bits
-            places[self.clock_stream] = max(places[self.clock_stream], after_mark)
+            place, old_marks = places[self.clock_stream], self._old_marks()
+            if old_marks < len(self.marks):  # It may lie long before the next row.
+                place = min(place, self.marks.offsets[old_marks] << self.ordinal_bits)
+            if old_marks:
+                place = max(place, (self.marks.offsets[old_marks - 1] + 1) << self.ordinal_bits)
+            places[self.clock_stream] = place
         return _ends(places)
 
     def step_floors(self) -> list[int]:
         """For each source partition, the position up to which its rows are beyond the history."""
         since_us = self._steps_since_us()
-        return [
-            starts[_first_since(starts, since_us)].place if starts and since_us is not None else 0
-            for starts in self.streams
-        ]
+        # Without clock records, a refilled shard can't tell its first row from the log's first.
+        knows_start = self.state.created_us > 0 or self.state.first_change_us > 0
+
+        def floor_of(starts: Sequence[StepStart]) -> int:
+            if not starts or since_us is None or (knows_start and starts[0].time_us >= since_us):
+                return 0
+            return starts[_first_since(starts, since_us)].place
+
+        return [floor_of(starts) for starts in self.streams]
 
     def oldest_us(self, ends: RowIds) -> int | None:
         """Returns the oldest event time that has not expired at a cut; None if there is no limit.
@@ -198,6 +207,11 @@ class LogTime:
         if state.created_us:
             bounds.append(oldest_kept_us(state.created_us, retain_us, clock_lead_us(retain_us)))
         return max(bounds, default=None)
+
+    def time_us(self, ends: RowIds) -> int:
+        """The time of the last clock record in a cut, or else of the creation; 0 if unknown."""
+        mark = self._mark_at(ends)
+        return self.state.created_us if mark is None else mark.time_us
 
     def clock_rows(self) -> RowIds:
         """The records that a shard needs in order to get the same clock when it is built again.
@@ -253,7 +267,8 @@ class LogTime:
         """The number of clock records from before the history."""
         if not self.marks:
             return 0
-        since_us = self._since_us(self.marks.times_us[-1] - self.history_us)
+        steps_us = (start.time_us for start in self._starts(self.clock_stream)[-1:])
+        since_us = self._since_us(max([self.marks.times_us[-1], *steps_us]) - self.history_us)
         return 0 if since_us is None else self.marks.count_older(since_us)
 
     def _steps_since_us(self) -> int | None:

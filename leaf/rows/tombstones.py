@@ -178,6 +178,11 @@ class Archive:
         return {}
 
     @cached_property
+    def derived(self) -> dict[Hashable, TombstoneBlock]:
+        """Selections of the tombstones that queries have made."""
+        return {}
+
+    @cached_property
     def identity(self) -> bytes:
         """Tells this object from any other, in cache keys."""
         return secrets.token_bytes(16)

@@ -112,8 +112,8 @@ class Compaction:
         oldest, change = oldest_cut(view), None
         gone, has_moved = self._expiry.scan(view, oldest)
         if has_moved and len(view.tombstones):
-            is_obsolete = partial(are_obsolete, view, oldest.ends)
-            change = without(view, self._replica.segments, is_obsolete, 0.5, oldest.ends)
+            is_obsolete = partial(are_obsolete, view, oldest.visible.ends)
+            change = without(view, self._replica.segments, is_obsolete, 0.5, oldest.visible.ends)
         if gone or change:
             self._commit(gone, change, replaced)
 

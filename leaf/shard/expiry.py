@@ -6,43 +6,77 @@ The row is then dropped by the next merge of its segment, which changes no query
 can be removed on two conditions: it applies at all these cuts, and its deleted row is no longer
 stored.
 
+While a view keeps totals, an expired row must also be folded at all these cuts. The tombstones
+after that fold stay too, with their rows (:mod:`leaf.snapshot.repeats`).
+
 Everything here only reads a shard snapshot.
 """
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from alder.catalog.positions import PositionVector
-from leaf.rows.row_ids import RowIds, first_row_ids, streams_of
+from alder.catalog.positions import PositionVector, cut
+from alder_common.records.clock_records import CLOCK_PARTITION
+from alder_common.records.folds import Fold
+from leaf.rows.fold_marks import OldRows, settled_rows
+from leaf.rows.row_ids import PLACE_MAX, RowIds, cut_ends, first_row_ids, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock, before
 from leaf.segment.dead_rows import rows_of
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import are_stored
+from leaf.snapshot.unfolded import mask_of
 from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
 
 Rows = NDArray[np.int64]
 
 
-def oldest_cut(view: ShardView) -> Visibility:
-    """The oldest cut that can be queried. What is deleted or expired there can be removed."""
-    floor, ends = view.log_time.floor(), np.zeros(len(view.streams), dtype=np.int64)
+class OldestCut(NamedTuple):
+    """What no query can see: the rows that are deleted at ``visible``, and the ``expired`` ones."""
+
+    visible: Visibility
+    expired: Sequence[OldRows]
+
+
+def oldest_cut(view: ShardView) -> OldestCut:
+    """Describes the oldest cut that can be queried."""
+    floor = view.log_time.floor()
+    ends = cut_ends(view.streams, PositionVector())
     ends[: len(floor)] = floor
-    return Visibility(view, ends, view.log_time.oldest_us(ends) if floor.any() else None)
+    oldest_us = view.log_time.oldest_us(ends) if floor.any() else None
+    expired = [] if oldest_us is None else [OldRows(oldest_us, ends | PLACE_MAX)]
+    if view.folds.kept is not None:
+        fold = _fold_at_floor(view)
+        folded = view.folds.never_counted(view.streams), settled_rows(fold, view.streams)
+        expired = [
+            OldRows(min(old_us, one.before_us), one.ends) for old_us, _ in expired for one in folded
+        ]
+        ends = np.minimum(ends, cut_ends(view.streams, fold.counted_at))
+    return OldestCut(Visibility(view, ends, None), expired)
 
 
-def removable_rows(segment: Segment, oldest: Visibility) -> Rows | range:
+def _fold_at_floor(view: ShardView) -> Fold:
+    floor = view.streams.offsets_of(view.log_time.floor()).tolist()
+    return view.folds.last_before(
+        dict(zip(view.streams, floor, strict=False)).get(CLOCK_PARTITION, 0)
+    )
+
+
+def removable_rows(segment: Segment, oldest: OldestCut) -> Rows | range:
     """The sorted rows of a segment that can be removed. Raises AlderError(CORRUPT)."""
-    if oldest.oldest_us is not None and segment.time_high_us < oldest.oldest_us:
-        return range(segment.rows)
-    dead = oldest.dead_in(segment)
+    expired = [old for old in oldest.expired if segment.time_low_us < old.before_us]
+    for before_us, ends in expired:
+        if segment.time_high_us < before_us and before(segment.last_row_ids, ends).all():
+            return range(segment.rows)
+    dead = oldest.visible.dead_in(segment)
     rows = np.empty(0, np.int64) if dead is None else rows_of(dead.bitmap)
-    if oldest.oldest_us is None or segment.time_low_us >= oldest.oldest_us:
+    if not expired:
         return rows
-    mask = segment.times() < oldest.oldest_us
+    mask = np.logical_or.reduce([mask_of(segment, old) for old in expired])
     mask[rows] = True
     return np.flatnonzero(mask)
 
@@ -65,7 +99,11 @@ def first_unexpired(view: ShardView) -> PositionVector:
     oldest_us = view.log_time.oldest_us(view.log_time.floor())
     if oldest_us is None:
         oldest_us = np.iinfo(np.int64).min
-    needed = [view.log_time.clock_rows()]
+    needed, ends = [view.log_time.clock_rows()], view.positions
+    if view.folds.kept is not None:
+        fold = _fold_at_floor(view)
+        oldest_us = min(oldest_us, max(fold.before_us, view.folds.kept.oldest_us))
+        ends = cut([ends, fold.counted_at])
     parts: list[Segment | MemtableChunk] = [*view.segments, *view.tail]
     for part in parts:
         if isinstance(part, Segment) and part.time_low_us >= oldest_us:
@@ -75,7 +113,7 @@ def first_unexpired(view: ShardView) -> PositionVector:
     firsts = first_row_ids(np.concatenate(needed))
     keys = (view.streams[number] for number in streams_of(firsts).tolist())
     offsets = zip(keys, view.streams.offsets_of(firsts).tolist(), strict=True)
-    return PositionVector({**view.positions.offsets, **dict(offsets)})
+    return PositionVector({**ends.offsets, **{key: min(at, ends[key]) for key, at in offsets}})
 
 
 class ExpiryTracker:
@@ -100,7 +138,7 @@ class ExpiryTracker:
         floor = tuple(view.log_time.floor().tolist())
         return any(floor) and (floor != self._floor or not view.segments.scope_set <= self._scopes)
 
-    def scan(self, view: ShardView, oldest: Visibility) -> tuple[set[int], bool]:
+    def scan(self, view: ShardView, oldest: OldestCut) -> tuple[set[int], bool]:
         """Counts the removable rows at the result of :func:`oldest_cut`. Raises CORRUPT.
 
         Returns the numbers of the segments that can be dropped whole, and whether the start of the
@@ -109,7 +147,8 @@ class ExpiryTracker:
         floor = tuple(view.log_time.floor().tolist())
         has_moved = floor != self._floor
         known = {} if has_moved else self.droppable
-        oldest.needed = np.asarray([one.number not in known for one in view.segments], np.bool_)
+        is_new = [one.number not in known for one in view.segments]
+        oldest.visible.needed = np.asarray(is_new, np.bool_)
         self.droppable = droppable = {
             segment.number: known[segment.number]
             if segment.number in known
@@ -128,5 +167,5 @@ def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
     if not (view.log_time.floor().any() or len(view.erasures.hidden)):
         return ()
     oldest, by_number = oldest_cut(view), {segment.number: segment for segment in view.segments}
-    oldest.needed = np.isin(list(by_number), segments)
+    oldest.visible.needed = np.isin(list(by_number), segments)
     return tuple(np.asarray(removable_rows(by_number[one], oldest), np.int64) for one in segments)

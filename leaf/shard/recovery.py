@@ -6,7 +6,7 @@ is lost while later ones survive, rows would be missing for good. Recovery detec
 the block numbers, and rejects the replica. The replica can then be wiped and rebuilt from the log.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import starmap
@@ -23,6 +23,7 @@ from alder.v1 import common_pb2
 from alder.v1.upgrade_pb2 import ReplicaBaseline
 from alder_common.catalog.schema import Schema
 from alder_common.records.clock_records import CLOCK_PARTITION
+from alder_common.records.folds import Fold
 from alder_common.store.options import StoreMemory
 from alder_common.store.resting import RestingStore
 from alder_common.store.rocksdb import Store, prefix_end
@@ -31,6 +32,7 @@ from leaf.format.keyspace import Counters, Manifest, StreamRecord
 from leaf.remote.reading import ObjectStorage
 from leaf.rows.clock_marks import ClockMarks
 from leaf.rows.erasure_state import ErasureState
+from leaf.rows.fold_marks import FoldMarks
 from leaf.rows.push_acceptance import AcceptanceState
 from leaf.rows.retention import LogTime, step_of_history
 from leaf.rows.row_ids import Streams, check_row_ids_fit
@@ -62,6 +64,7 @@ class Recovered:
     rules: int | None = RULES_NEWEST
     baseline: ReplicaBaseline = field(default_factory=ReplicaBaseline)
     clock_marks: ClockMarks = field(default_factory=ClockMarks)
+    folds: Mapping[int, Fold] = field(default_factory=dict)
 
     def acceptance(self, collection_id: int) -> AcceptanceState:
         """The initial state for accepting pushes. The epoch is set with the first push."""
@@ -102,6 +105,7 @@ class Recovered:
             erasures=self.erasures,
             rows_redriven=self.rows_redriven,
             generations=generations_of(record.truncations for record in self.streams),
+            folds=FoldMarks(settings.kept_rows, self.folds),
         )
 
 
@@ -217,7 +221,16 @@ def recover(
         None if rules is None else int(rules),
         ReplicaBaseline.FromString(store.get(keyspace.META, keyspace.BASELINE_KEY) or b""),
         _clock_marks(store),
+        dict(_folds(store)),
     )
+
+
+def _folds(store: Store) -> Iterator[tuple[int, Fold]]:
+    prefix = keyspace.FOLD_PREFIX
+    for key, value in store.scan(keyspace.META, prefix, prefix_end(prefix)):
+        if (fold := Fold.decode(value)) is None:
+            raise corrupt("a stored fold record of the shard is corrupt")
+        yield keyspace.number_of(key.removeprefix(prefix)), fold
 
 
 def _clock_marks(store: Store) -> ClockMarks:

@@ -16,7 +16,9 @@ from alder.catalog.model import LOG_SOURCE
 from alder.common_errors import corrupt, invalid
 from alder.conversion.arrow_ipc import from_bytes
 from alder_common.records.clock_records import CLOCK_PARTITION, ClockRecord
-from alder_common.records.erasures import RecordSet, erased_by
+from alder_common.records.erasures import RecordSet
+from alder_common.records.folds import Fold
+from alder_common.records.for_all_shards import decode_instruction
 from alder_common.records.row_deletions import DELETION, RowDeletion
 from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
@@ -32,23 +34,23 @@ Deletions = Mapping[tuple[int, int], RowDeletion]
 
 
 class PushParts(NamedTuple):
-    """The rows of a push, and its other records. Erasures and clock records are by offset."""
+    """The rows of a push, and its other records. All but the deletions are by offset."""
 
     rows: pa.Table | None
     deletions: Deletions
     erasures: Mapping[int, RecordSet]
     clock_records: Mapping[int, ClockRecord]
+    folds: Mapping[int, Fold]
 
 
 def split_push(data: bytes | memoryview | pa.Table, push: PushHeader) -> PushParts:
     """Separates the rows of a push from its other records. Raises AlderError."""
     table = from_bytes(data) if len(data) else None
     if table is None or table.schema.get_field_index(DELETION) < 0:
-        return PushParts(table, {}, {}, {})
-    found, erasures, clock_records = {}, {}, {}
+        return PushParts(table, {}, {}, {}, {})
+    found, erasures, clock_records, folds = {}, {}, {}, {}
     for row in table.select(["_offset", DELETION]).drop_null().to_pylist():
-        value = row[DELETION]
-        deletion = ClockRecord.decode(value) or RowDeletion.decode(value) or erased_by(value)
+        deletion = decode_instruction(row[DELETION])
         is_inside = (
             push.source == LOG_SOURCE and push.from_offset <= row["_offset"] < push.to_offset
         )
@@ -56,13 +58,16 @@ def split_push(data: bytes | memoryview | pa.Table, push: PushHeader) -> PushPar
             raise invalid("the pushed rows are refused: a deletion record is invalid")
         if isinstance(deletion, RecordSet):
             erasures[row["_offset"]] = deletion
-        elif isinstance(deletion, ClockRecord):
-            if push.key == CLOCK_PARTITION:
-                clock_records[row["_offset"]] = deletion
-        else:
+        elif isinstance(deletion, RowDeletion):
             found[push.partition, row["_offset"]] = deletion
+        elif push.key != CLOCK_PARTITION:
+            continue
+        elif isinstance(deletion, ClockRecord):
+            clock_records[row["_offset"]] = deletion
+        else:
+            folds[row["_offset"]] = deletion
     rows = table.filter(table[DELETION].is_null()).drop_columns(DELETION)
-    return PushParts(rows, found, erasures, clock_records)
+    return PushParts(rows, found, erasures, clock_records, folds)
 
 
 def stored_pending(store: Store) -> Deletions:

@@ -7,7 +7,7 @@ and never see a partly applied push. A failed commit leaves the view unchanged.
 """
 
 import time
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -18,7 +18,6 @@ import pyarrow as pa
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder_common.interfaces.tiers import DocumentColumns
-from alder_common.records.clock_records import ClockRecord
 from alder_common.records.erasures import ERASURES_PARTITION, RecordSet
 from alder_common.store.options import StoreMemory
 from alder_common.telemetry.metrics import Cache
@@ -44,7 +43,13 @@ from leaf.shard.purging import Purging
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.recovery import open_replica, recover
 from leaf.shard.redrive import check_redrive
-from leaf.shard.row_deletions import Deletions, split_push, stored_pending, with_deletions
+from leaf.shard.row_deletions import (
+    Deletions,
+    PushParts,
+    split_push,
+    stored_pending,
+    with_deletions,
+)
 from leaf.shard.scrub import Scrub
 from leaf.shard.sealing import Sealing
 from leaf.shard.settling import Settling
@@ -60,6 +65,7 @@ from leaf.snapshot.view import ShardView
 PUSH_ROWS_MAX: Final = 1_000_000
 """The maximum number of rows in one push; tailers send far fewer."""
 _NO_RECORDS: Final = pa.table({})
+_NO_PARTS: Final = PushParts(None, {}, {}, {}, {})
 
 
 class Shard:
@@ -231,10 +237,10 @@ class Shard:
             early = decide(self._acceptance, push)
         if not early.accepted:
             return early
-        table, deletions, erasures, clock_records = split_push(rows, push)
-        if erasures:
+        parts = split_push(rows, push)
+        if erasures := parts.erasures:
             fetch_erased(self.view, RecordSet.union(erasures.values()))
-        parsed = self._parsed(table, push)
+        parsed = self._parsed(parts.rows, push)
         quarantined = parse_quarantine(quarantine, push)
         with self._replica.lock:
             decision = decide(self._acceptance, push)
@@ -244,7 +250,7 @@ class Shard:
                     until = max(erasures) + 1 if push.key == ERASURES_PARTITION else 0
                     Erasing(self._replica, RecordSet.union(erasures.values())).apply(until)
                 parsed, quarantined = without_erased(self.view, push, parsed, quarantined)
-                self._apply_accepted(push, parsed, deletions, clock_records, quarantined, overflow)
+                self._apply_accepted(push, parsed, parts, quarantined, overflow)
                 decision = replace(decision, next_offset=self.view.positions[push.key])
         return decision
 
@@ -259,7 +265,7 @@ class Shard:
         try:
             self._acceptance = self._acceptance.informed(epoch, assignment, push)
             if (decision := decide(self._acceptance, push)).accepted:
-                self._apply_accepted(push, None, {}, {}, _NO_RECORDS, False)
+                self._apply_accepted(push, None, _NO_PARTS, _NO_RECORDS, False)
             return decision
         finally:
             self._replica.lock.release()
@@ -269,7 +275,7 @@ class Shard:
         return collection != self._collection
 
     def change_settings(self, collection: CollectionSettings) -> None:
-        """Follows the periods and indexes that were changed in place.
+        """Follows the periods, indexes and totals that were changed in place.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written. The shard must then be
         reopened, which also gives it the settings.
@@ -278,7 +284,8 @@ class Shard:
             self._writer.write_all()  # No write may be deferred once rows can be removed.
             log_time = self.view.log_time.with_settings(collection)
             log_time = replace(log_time, has_keys=self.keyed and log_time.removes_rows)
-            self._replica.view = replace(self.view, log_time=log_time)
+            folds = replace(self.view.folds, kept=collection.kept_rows)
+            self._replica.view = replace(self.view, log_time=log_time, folds=folds)
             self._collection = self.compaction.collection = self.sealing.collection = collection
 
     def sync(self) -> None:
@@ -458,13 +465,13 @@ class Shard:
         self,
         push: PushHeader,
         parsed: PushedRows | None,
-        deletions: Deletions,
-        clock_records: Mapping[int, ClockRecord],
+        parts: PushParts,
         quarantined: pa.Table,
         overflow: bool,
     ) -> None:
         stream, record = self._writer.stream_after(push, self._collection.ordinal_bits)
         parsed, end = until_new_generation(parsed)
+        deletions = parts.deletions
         rows, truncations = split_truncations(parsed)
         made = self._patches.apply(stream, rows) if self._patches and rows else None
         if made is not None and made.end is not None:
@@ -477,9 +484,10 @@ class Shard:
             quarantined = quarantined.filter(quarantined["offset"].to_numpy() < end)
         marks = [
             ClockMark(offset, clock.time_us, clock.oldest_for(self._collection))
-            for offset, clock in clock_records.items()
+            for offset, clock in parts.clock_records.items()
             if offset < push.to_offset
         ]
+        folds = {offset: fold for offset, fold in parts.folds.items() if offset < push.to_offset}
         state = applied(self._acceptance, push)
         streams = self.view.streams
         view = replace(
@@ -488,7 +496,8 @@ class Shard:
             positions=state.positions,
             leader_epochs=state.leader_epochs,
         )
-        if parsed is None and not (quarantined.num_rows or push.first_seen or deletions or marks):
+        has_others = quarantined.num_rows or push.first_seen or deletions or marks or folds
+        if parsed is None and not has_others:
             self._writer.note_moved(stream)
         else:
             lookup = self._lookup if self.keyed else None
@@ -503,6 +512,8 @@ class Shard:
                 write_set, pending = with_deletions(write_set, pending, deletions, view)
             if marks:
                 write_set = write_set.with_clock_marks(marks)
+            if folds:
+                write_set = write_set.with_folds(folds)
             write_set = self._tail.mapped(write_set)
             self._writer.write(write_set)
             self._pending = pending

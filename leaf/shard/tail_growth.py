@@ -100,7 +100,7 @@ class TailGrowth:
             self.is_urgent(view)
             or view.tail_rows >= rows
             or view.tail_bytes >= size_bytes
-            or (view.tail_rows >= self._settings.seal_rows_min and is_old)
+            or (is_old and (view.tail_rows >= self._settings.seal_rows_min or _has_expired(view)))
         )
 
     def is_urgent(self, view: ShardView) -> bool:
@@ -132,3 +132,11 @@ class TailGrowth:
             return rows, size_bytes
         larger = min(_BACKLOG_ROWS_FACTOR * rows, self._settings.segment_rows_max)
         return max(rows, larger), _BACKLOG_BYTES_FACTOR * size_bytes
+
+
+def _has_expired(view: ShardView) -> bool:
+    """True if the tail has rows that have left the history. Only a segment can drop them."""
+    if not (view.tail and view.log_time.expires_rows):
+        return False
+    oldest_us = view.log_time.oldest_us(view.log_time.floor())
+    return oldest_us is not None and any(chunk.time_low_us < oldest_us for chunk in view.tail)

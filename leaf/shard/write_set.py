@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder_common.catalog.schema import Schema
+from alder_common.records.folds import Fold
 from alder_common.store.rocksdb import Batch
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, StreamRecord
@@ -79,7 +80,7 @@ class WriteSet:
     its live tail. The mapping ``keys`` contains the new key map entries, which identify the latest
     row for each key. The mapping ``living`` contains the documents that result from applying the
     pushed patches. ``file`` is the file from which the rows of a large block are mapped.
-    ``metadata`` has the pending deletions and clock marks to store, or None for those to remove.
+    ``metadata`` has the pending deletions, clock marks and folds to store, or None to remove one.
     ``templates`` has the hashes of the templates of the block's rows.
     """
 
@@ -113,6 +114,19 @@ class WriteSet:
             changes[keyspace.clock_key(every.offsets[index])] = keyspace.encode_mark(every[index])
         changes.update(dict.fromkeys(map(keyspace.clock_key, every.offsets[:first_kept])))
         return replace(self, view=replace(self.view, log_time=log_time), metadata=changes)
+
+    def with_folds(self, later: Mapping[int, Fold]) -> WriteSet:
+        """Adds the fold records of the push, and removes those that have left the history."""
+        view, changes = self.view, dict(self.metadata)
+        floor = view.streams.offsets_of(view.log_time.floor())
+        floor_offset = int(floor[self.stream]) if self.stream < len(floor) else 0
+        folds = view.folds.extended(later, floor_offset)
+        for offset in (*view.folds.by_offset, *later):
+            if offset not in folds.by_offset:
+                changes[keyspace.fold_key(offset)] = None
+            elif offset in later:
+                changes[keyspace.fold_key(offset)] = later[offset].encode()
+        return replace(self, view=replace(view, folds=folds), metadata=changes)
 
     def write(self, before: ShardView) -> PushWrite:
         """The changes that can be deferred. ``before`` is the snapshot before the push."""

@@ -8,12 +8,13 @@ import itertools
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder_common.catalog.schema import Schema
 from leaf.format.keyspace import Counters
 from leaf.rows.erasure_state import ErasureState
+from leaf.rows.fold_marks import FoldMarks, UnfoldedRead
 from leaf.rows.generations import NEVER_TRUNCATED, Generations
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import Streams
@@ -47,6 +48,9 @@ class ShardView:
     erasures: ErasureState = field(default_factory=ErasureState)
     rows_redriven: int = 0
     generations: Generations = NEVER_TRUNCATED
+    folds: FoldMarks = field(default_factory=FoldMarks)
+    unfolded: UnfoldedRead | None = None
+    """If set, queries see the rows that are not folded, instead of those that have not expired."""
     number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)
     derived: dict[str, Any] = field(default_factory=dict, init=False, compare=False, repr=False)
     """What queries have computed from this snapshot. None of it may refer to the snapshot."""
@@ -54,6 +58,14 @@ class ShardView:
     def with_all_stored(self) -> ShardView:
         """A snapshot in which no row is deleted, replaced or expired."""
         return replace(self, tombstones=Tombstones(), log_time=LogTime())
+
+    def with_unfolded(self, read: UnfoldedRead) -> ShardView:
+        """The snapshot as a view with totals reads it. Its queries share one, and its caches."""
+        name = f"unfolded {read.retain_us}"
+        if read.folding or name not in self.derived:
+            made = replace(self, unfolded=read)
+            return made if read.folding else self.derived.setdefault(name, made)
+        return cast(ShardView, self.derived[name])
 
     def as_other_replica(self) -> ShardView:
         """The same rows, in a snapshot for which caches have nothing."""

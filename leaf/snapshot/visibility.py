@@ -58,13 +58,18 @@ class Visibility:
     """The rows of a snapshot at one cut. Methods may raise AlderError(CORRUPT).
 
     ``ends`` has, for each source partition, the first row id after the cut. ``oldest_us`` is the
-    oldest event time that has not expired, or None if rows never expire.
+    oldest event time that has not expired, or None if rows never expire. ``hidden`` are the sorted
+    ids of further rows to leave out.
     """
 
-    def __init__(self, view: ShardView, ends: RowIds, oldest_us: int | None) -> None:
+    def __init__(
+        self, view: ShardView, ends: RowIds, oldest_us: int | None, hidden: RowIds = _NO_ROWS
+    ) -> None:
         # A snapshot keeps the visibility of its newest cut, so a reference to it would be a cycle.
         self.segments, self.streams, self.tombstones = view.segments, view.streams, view.tombstones
         self._chunks, self._erased = view.tail, view.erasures.hidden
+        if len(hidden):
+            self._erased = np.union1d(self._erased, hidden)
         self.tail_rows: Final = view.tail_rows
         self.ends: Final = ends
         self.oldest_us: Final = oldest_us
@@ -84,6 +89,9 @@ class Visibility:
     @cached_property
     def rows_max(self) -> NDArray[np.int64]:
         """For each segment, an upper bound of its visible rows. Reads no block."""
+        return self._rows_at_most()
+
+    def _rows_at_most(self) -> NDArray[np.int64]:
         segments, dead = self.segments, self._archive.dead
         found = segments.rows
         if dead and self.is_current:
@@ -152,8 +160,7 @@ class Visibility:
 
         The first has those of archived tombstones, which may be many and rarely change.
         """
-        located, oldest_us = self._located.get(name_of(part)), self.oldest_us
-        has_expired = oldest_us is not None and part.time_low_us < oldest_us
+        located, has_expired = self._located.get(name_of(part)), self._may_have_expired(part)
         is_inside = (
             self.is_current and not has_expired and before(part.last_row_ids, self.ends).all()
         )
@@ -166,6 +173,9 @@ class Visibility:
         if visible.dead is not None:
             return _EMPTY, visible.dead.bitmap.serialize()
         return _EMPTY, bitmap_of(visible.numbers()).flip(0, part.rows).serialize()
+
+    def _may_have_expired(self, part: MemtableChunk | Segment) -> bool:
+        return self.oldest_us is not None and part.time_low_us < self.oldest_us
 
     def dead_in(self, segment: Segment) -> DeadRows | None:
         """The rows of a segment that are deleted at the cut; None if there are none."""

@@ -1,4 +1,4 @@
-"""Passes the log's deletions, truncations, erasures and clock records on to every shard.
+"""Passes the log's deletions, truncations, erasures, clock records and folds to every shard.
 
 A row's location does not tell its slot, which may come from its key or another value. Erased
 records are left out.
@@ -11,9 +11,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder_common.records.change_events import CHANGE, NEW_GENERATION
-from alder_common.records.clock_records import ClockRecord
-from alder_common.records.erasures import ERASED, erased_by
-from alder_common.records.row_deletions import DELETION, MARKER, RowDeletion, decode_truncation
+from alder_common.records.erasures import ERASED
+from alder_common.records.for_all_shards import decode_instruction
+from alder_common.records.row_deletions import DELETION, MARKER, decode_truncation
 from tailer.rows.deletes import delete_rows
 from tailer.rows.routing import EVERY_SLOT
 from tailer.rows.row_builder import Builder, Rows
@@ -40,8 +40,7 @@ class DeletingBuilder:
         is_erased = np.asarray(pc.equal(raw.records, ERASED))
         for at in np.flatnonzero(np.asarray(marked) & ~is_erased).tolist():
             value = raw.records[at].as_py()
-            decoded = ClockRecord.decode(value) or RowDeletion.decode(value) or erased_by(value)
-            is_deletion[at] = decoded is not None
+            is_deletion[at] = decode_instruction(value) is not None
             is_truncation[at] = self.has_versions and decode_truncation(value) > 0
         added = _deletion_rows(raw.where(is_deletion))
         if is_truncation.any():

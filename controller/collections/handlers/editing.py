@@ -104,6 +104,10 @@ class EditHandlers(Handlers):
             except AlderError as error:
                 logger.warning("renames and drops have to wait: %s", error)
 
+    async def _edit(self, edit: CatalogEdit) -> int:
+        """Commits a single request whose changes reach further than its own name."""
+        return await self._catalog.uninterrupted(self._commit_edits([edit]))
+
     async def _commit_edits(self, edits: Sequence[CatalogEdit]) -> int:
         async with self._prepared(edits):
             return await self._apply(edits)

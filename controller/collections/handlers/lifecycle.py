@@ -12,14 +12,14 @@ from alder.common_errors import unsupported
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, log_pb2
 from alder_common.rpc.caller import IDENTITY
-from controller.collections import connectors, definitions, mirrors, requests
+from controller.collections import connectors, definitions, mirrors, requests, totals
 from controller.collections.creation import all_created, counted_names, created, private_request
 from controller.collections.edits import drop_changes
-from controller.collections.handlers.base import Handlers
+from controller.collections.handlers.editing import EditHandlers
 from controller.collections.transformations import checked_ordinal_bits
 
 
-class LifecycleHandlers(Handlers):
+class LifecycleHandlers(EditHandlers):
     """The requests that begin or end a collection, together with its topic."""
 
     async def create_collection(
@@ -91,7 +91,10 @@ class LifecycleHandlers(Handlers):
         Raises AlderError(UNKNOWN_COLLECTION, CONFLICT, UNAVAILABLE).
         """
         self._catalog.check_open()
-        drop_changes(self._catalog.state, request)  # A refused request must not drop a slot.
+        changes = drop_changes(self._catalog.state, request)  # A refusal must not drop a slot.
+        if totals.are_affected(self.snapshot, request.name, changes):
+            revision = await self._edit(catalog_pb2.CatalogEdit(drop=request))
+            return catalog_pb2.DropCollectionResponse(revision=revision)
         collection = self._collection(self._catalog.state, request.name)
         async with self._released(collection, [one.name for one in collection.sources]):
             revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))

@@ -13,13 +13,14 @@ from controller.collections import (
     definitions,
     index_claims,
     rebuild,
+    totals,
 )
-from controller.collections.handlers.base import Handlers
+from controller.collections.handlers.editing import EditHandlers
 from controller.collections.rebuild_start import checked_copy, checked_key_change
 from controller.collections.redefinition import altered
 
 
-class SchemaHandlers(Handlers):
+class SchemaHandlers(EditHandlers):
     """The requests about columns, settings, views, saved queries and rebuilds."""
 
     async def add_columns(
@@ -74,6 +75,8 @@ class SchemaHandlers(Handlers):
         refers to a dropped collection. Raises the errors of :func:`definitions.defined`.
         """
         self._catalog.check_open()
+        if request.HasField("totals"):
+            raise invalid("a view that keeps totals must be created with EditCatalog")
         state = await self._redefine(
             lambda state: definitions.defined(state.snapshot, request, self._settings)
         )
@@ -87,6 +90,9 @@ class SchemaHandlers(Handlers):
     ) -> catalog_pb2.UndefineResponse:
         """Drops a view or saved query. Fails if another view depends on it."""
         self._catalog.check_open()
+        if totals.are_affected(self.snapshot, "", definitions.undefined(self.snapshot, request)):
+            revision = await self._edit(catalog_pb2.CatalogEdit(undefine=request))
+            return catalog_pb2.UndefineResponse(revision=revision)
         state = await self._redefine(lambda state: definitions.undefined(state.snapshot, request))
         return catalog_pb2.UndefineResponse(revision=state.snapshot.revision)
 

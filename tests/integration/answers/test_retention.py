@@ -14,7 +14,7 @@ NEARLY_A_MINUTE = 52 / 86_400
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    settings = {"seal_rows": 500, "merge_rest_s": 0.2}
+    settings = {"seal_rows": 500, "seal_age_s": 1.0, "merge_rest_s": 0.2}
     deployment = standalone(tmp_path_factory.mktemp("retention"), settings, leaves=2)
     with deployment.running():
         yield deployment
@@ -75,6 +75,7 @@ def test_rows_expire_without_events_and_a_cut_keeps_its_result(server, connectio
 def test_a_quiet_collection_frees_its_disk(connection):
     connection.execute("CREATE TABLE freed WITH (time = 'ts', shards = 1, retain = '1 minute')")
     append_ages(connection, "freed", [NEARLY_A_MINUTE] * 2_000)
+    append_ages(connection, "freed", [NEARLY_A_MINUTE])
     eventually(lambda: stored_rows(connection, "freed") == 0, "the removal")
 
 

@@ -30,6 +30,7 @@ NEEDS = {
     "CREATE VIEW a AS FROM ev": "define:a query:ev",
     "CREATE QUERY b AS FROM ev": "define:b query:ev",
     "ALTER VIEW V SET (accelerate = false)": "define:v",
+    "ALTER VIEW V SET (retain = '1 year')": "define:v",
     "CREATE ALERT a WEBHOOK 'http://127.0.0.1:1' AS FROM ev": "define:a query:ev",
     "DROP ALERT a": "define:a",
     "SHOW ALERTS": "",

@@ -177,6 +177,21 @@ def test_a_quiet_shard_removes_its_rows_and_its_old_marks(tmp_path):
     replica.shard.close()
 
 
+def test_the_history_includes_the_cuts_before_a_row_that_ends_a_pause(tmp_path):
+    log = new_log(80 * MINUTE)
+    replica = TickingReplica(tmp_path, log, random.Random(0))
+    log.add(0, START_US)
+    cuts = []
+    for _ in range(30):
+        log.now_us += MINUTE
+        log.tick()
+        cuts.append(log.end)
+    log.add(0, log.now_us)
+    replica.catch_up()
+    assert [replica.ask(cut) for cut in cuts] == [None] * 18 + [[(0, 0)]] * 12
+    replica.shard.close()
+
+
 def test_a_new_limit_keeps_the_cuts_that_lie_within_it(tmp_path):
     log = new_log(0)
     replica = TickingReplica(tmp_path, log, random.Random(0))
