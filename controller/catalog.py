@@ -22,6 +22,7 @@ from alder_common.catalog.snapshot_messages import SnapshotEncoder
 from alder_common.cluster.catalog_events import log_changes
 from alder_common.tasks.signal import Signal
 from controller.changes import CatalogState, Change, NewOrigin
+from controller.collections.named_snapshots import check_kept
 from controller.store import CatalogStore
 
 _ATTEMPTS_MAX: Final = 100
@@ -201,7 +202,9 @@ class Catalog:
             changes = decide(before)
             if not changes:
                 return before
-            self.check_size(before.applied(changes))
+            changed = before.applied(changes)
+            self.check_size(changed)
+            check_kept(before.snapshot, changed.snapshot)
             try:
                 after = await self._store.commit(before, changes)
             except AlderError as error:

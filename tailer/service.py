@@ -41,7 +41,7 @@ from alder_common.tasks.supervisor import Supervisor
 from tailer.connectors import Connectors
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets
-from tailer.discovery.reach import gaps_of
+from tailer.discovery.reach import gaps_of, offsets_at
 from tailer.partition.advances import Advances
 from tailer.partition.audit import Audit
 from tailer.partition.driver import Feed
@@ -245,6 +245,8 @@ class Tailer:
         collection = self._known(request.collection, request.collection_id)
         if request.sources:
             collection = replace(collection, sources=tuple(map(Source.from_proto, request.sources)))
+        if request.HasField("at_us"):
+            return await asyncio.to_thread(offsets_at, collection, self._drivers, request.at_us)
         if resumes := bool(request.since.positions):
             collection = topics_since(collection, PositionVector.from_proto(request.since))
         return await asyncio.to_thread(gaps_of, collection, self._drivers, resumes)

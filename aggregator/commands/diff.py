@@ -20,17 +20,25 @@ from aggregator.commands.parsing import blanked, reader_after
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
 from aggregator.planning.diff_plan import Difference, difference, only_table
+from aggregator.statement import tables_read
+from aggregator.statement.named_snapshots import pin_of
 from aggregator.statement.names import Names
 from aggregator.statement.privileges import needs_own_privileges
+from aggregator.statement.table_name import TableName
+from alder.catalog.field_types import quote
 from alder.catalog.positions import vectors_of_text, vectors_text
+from alder.common_errors import invalid
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 from alder_common.fragments.switches import copy_switches
-from alder_common.syntax.nodes import Query
+from alder_common.syntax.nodes import BaseTable, Query
 from alder_common.syntax.printing import to_sql
 
-_FORM: Final = "DIFF (SELECT ...) BETWEEN POSITION 'log/0:12' AND 'log/0:34' [OFFSETS 20]"
+_FORM: Final = (
+    "DIFF (SELECT ...) BETWEEN POSITION 'log/0:12' AND 'log/0:34' [OFFSETS 20], or "
+    "DIFF (SELECT ...) FROM SNAPSHOT NAME [TO SNAPSHOT NAME] [OFFSETS 20]"
+)
 _CHANGE: Final = "CASE WHEN sum(sign) > 0 THEN 'added' ELSE 'removed' END"
 _BOTH: Final = (
     "(SELECT *, 1 AS sign FROM later UNION ALL SELECT *, -1 AS sign FROM earlier) AS signed"
@@ -45,7 +53,10 @@ _UNKNOWN: Final = "NULL::VARCHAR[]"
 
 @dataclass(frozen=True, slots=True)
 class Diff:
-    """Compares a query's results at two cuts, which are given as position strings."""
+    """Compares a query's results at two cuts, which are given as position strings.
+
+    With ``of_snapshots``, they are names of snapshots, and an empty ``later`` is the newest cut.
+    """
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = [("_change", "VARCHAR"), ("_offsets", "VARCHAR[]")]
@@ -53,13 +64,55 @@ class Diff:
     earlier: str
     later: str
     offsets_max: int | None = None
+    of_snapshots: bool = False
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns the changed rows: the query's columns, then ``_change`` and ``_offsets``."""
-        query = dataclasses.replace(run, sql=self.sql)
+        if not self.of_snapshots:
+            return await self._of_tree(await self._tree(run, server), run, server)
+        earlier, before = await self._side(run, server, self.earlier)
+        later, after = await self._side(run, server, self.later)
+        if earlier == later:
+            between = dataclasses.replace(self, earlier=before, later=after)
+            return await between._of_tree(later, run, server)
+        runner = _QueryRunner(run, server)  # A view was replaced, or the query reads the clock.
+        old = await runner.rows(Difference(earlier).at(before))
+        new = await runner.rows(Difference(later).at(after))
+        if old.column_names != new.column_names:
+            raise invalid(
+                f"the query had other columns at the snapshot {self.earlier}; name those that it "
+                "still has"
+            )
+        count = new.num_columns
+        return await runner.answer(_compare_rows_sql(count, _UNKNOWN), count, new, old)
+
+    async def _tree(self, run: Run, server: Server, snapshot: str = "") -> Query:
+        sql = f"{self.sql}\nAS OF SNAPSHOT {quote(snapshot)}" if snapshot else self.sql
+        query = dataclasses.replace(run, sql=sql)
         node = await server.queries.literal_tree(query)
         if query.lent_by:
             raise needs_own_privileges("DIFF", query.lent_by)
+        return node
+
+    async def _side(self, run: Run, server: Server, snapshot: str) -> tuple[Query, str]:
+        """The query with the views of a snapshot but without its AS OF, and the positions."""
+
+        def without_snapshot(table: BaseTable) -> BaseTable:
+            name = TableName.decode(table.name)
+            is_own = snapshot and name.snapshot == snapshot
+            plain = dataclasses.replace(name, as_of=None)
+            return table.replace(name=plain.encode()) if is_own else table
+
+        node = tables_read.map_tables(await self._tree(run, server, snapshot), without_snapshot)
+        tables = map(TableName.decode, tables_read.tables(node))
+        names = sorted({table.name for table in tables if table.as_of is None})
+        if snapshot:
+            collections = [await server.queries.collection(name) for name in names]
+            return node, vectors_text({one.name: pin_of(one, snapshot).at for one in collections})
+        at = await server.queries.cut_of(dataclasses.replace(run), names)
+        return node, vectors_text({at.collections[one].name: at.positions[one] for one in names})
+
+    async def _of_tree(self, node: Query, run: Run, server: Server) -> Answer:
         names = await _names(node, run, server)
         aggregates = server.queries.aggregates
         found = await server.queries.in_planner(lambda: difference(node, aggregates, names))
@@ -97,17 +150,21 @@ def parse(sql: str, first: Sequence[Token]) -> Diff | None:
     reader = reader_after(sql, "DIFF", _FORM)
     begin = first[1].end
     end = begin + len(reader.enclosed())
-    reader.expect_all("BETWEEN", "POSITION")
-    earlier = _positions(reader.text())
-    reader.expect("AND")
-    later = _positions(reader.text())
+    if of_snapshots := reader.accept_all("FROM", "SNAPSHOT"):
+        earlier = reader.name().lower()
+        later = reader.name().lower() if reader.accept_all("TO", "SNAPSHOT") else ""
+    else:
+        reader.expect_all("BETWEEN", "POSITION")
+        earlier = _positions(reader.text())
+        reader.expect("AND")
+        later = _positions(reader.text())
     offsets_max = None
     if reader.accept("OFFSETS"):
         if reader.next is None or not re.fullmatch("[0-9]{1,9}", reader.next.text):
             raise reader.unexpected("the number of offsets to list for each row")
         offsets_max = int(reader.take().text)
     reader.end()
-    return Diff(blanked(sql, begin)[:end], earlier, later, offsets_max)
+    return Diff(blanked(sql, begin)[:end], earlier, later, offsets_max, of_snapshots)
 
 
 def _positions(text: str) -> str:

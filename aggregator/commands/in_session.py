@@ -11,6 +11,7 @@ from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.parts import Parts
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.saved_queries import CreateQuery
+from aggregator.commands.snapshots import CreateSnapshot, DropSnapshot
 from aggregator.commands.views import AlterView, CreateView, RetainTotals
 from aggregator.commands.writes.add_columns import AddColumns
 from aggregator.commands.writes.create import CreateCollection
@@ -45,6 +46,8 @@ _IRREVERSIBLE: Final[dict[type, str]] = {
     Erase: "ERASE",
     CreateAlert: "CREATE ALERT",
     DropAlert: "DROP ALERT",
+    CreateSnapshot: "CREATE SNAPSHOT",
+    DropSnapshot: "DROP SNAPSHOT",
     SetReplicas: "SET REPLICAS",
     SetOptions: "ALTER TABLE ... SET",
     RetainTotals: "ALTER VIEW ... SET (retain)",

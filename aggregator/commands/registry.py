@@ -16,6 +16,7 @@ from aggregator.commands import (
     replicas,
     running,
     saved_queries,
+    snapshots,
     views,
 )
 from aggregator.commands.erasure import statements as erase
@@ -46,6 +47,7 @@ _PARSERS: Final[Sequence[Parse]] = (
     update.parse,
     delete.parse,
     erase.parse,
+    snapshots.parse,
     create.parse,
     add_columns.parse,
     rename.parse,

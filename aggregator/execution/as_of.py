@@ -6,6 +6,7 @@ record's offset. Once the log's clock has passed a time, that time means the sam
 query. A query for a future time waits until that time. A time inside a commit means just before
 that commit. All records of a file have the file's timestamp. If that timestamp is not later than
 the AS OF time, the query reads all records of the file that the shards have applied so far.
+In a topic, the brokers look up the first record with a later timestamp.
 """
 
 import asyncio
@@ -15,14 +16,16 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
+from aggregator.execution.staleness import LagSources
 from aggregator.execution.whole_cuts import before_commit
-from aggregator.statement.table_name import POSITION, AsOf
+from aggregator.statement.named_snapshots import pin_of
+from aggregator.statement.table_name import POSITION, SNAPSHOT, AsOf
 from alder.catalog.file_blocks import end_at
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import EVERY_COLLECTION, PartitionKey, PositionVector, vectors_of_text
-from alder.common_errors import invalid, unsupported
+from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
-from alder.v1 import log_pb2
+from alder.v1 import log_pb2, tailer_pb2
 from alder_common.interfaces.tiers import LogClient
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -60,14 +63,17 @@ class AsOfCut:
 
 
 async def as_of_cut(
-    as_of: AsOf, collection: Collection, log: LogClient, deadline_s: float
+    as_of: AsOf, collection: Collection, sources: LagSources, deadline_s: float
 ) -> AsOfCut:
     """Finds the cut that AS OF selects in a collection. ``deadline_s`` is a monotonic time.
 
     Raises AlderError: INVALID_ARGUMENT for an invalid position or time, DEADLINE for a future time
     that would not be reached before the query's deadline, OUT_OF_RANGE for a time before the start
-    of the log, UNSUPPORTED for a time in a collection with a Kafka source.
+    of the log or of a topic.
     """
+    log = sources.log
+    if as_of.kind == SNAPSHOT:
+        return AsOfCut(pin_of(collection, as_of.text).at)
     if as_of.kind == POSITION:
 
         async def whole(text: str) -> PositionVector:
@@ -76,11 +82,6 @@ async def as_of_cut(
 
         except_at = None if as_of.except_at is None else await whole(as_of.except_at)
         return AsOfCut(await whole(as_of.text), except_at=except_at)
-    if any(source.kind.is_external_stream for source in collection.sources):
-        raise unsupported(
-            f"{collection.name} reads a Kafka topic, whose offsets at an earlier time are not "
-            "known; use AS OF POSITION, or a condition on _log_time"
-        )
     moment_us = microseconds(as_of.text)
     for source in collection.sources:
         moment_us = source.changes.last_settled_us(moment_us)
@@ -93,7 +94,7 @@ async def as_of_cut(
     files = frozenset(
         (source.name, entry.partition)
         for source in collection.sources
-        if source.name != LOG_SOURCE
+        if source.name != LOG_SOURCE and not source.kind.is_external_stream
         for entry in source.partitions
         if entry.first_file.time_us <= moment_us
     )
@@ -106,7 +107,24 @@ async def as_of_cut(
     positions = PositionVector()
     if any(source.name == LOG_SOURCE for source in collection.sources):
         positions = await _log_positions(moment_us, collection, log, deadline_s)
+    if any(source.kind.is_external_stream for source in collection.sources):
+        positions = positions.merged(
+            await _topic_positions(moment_us, collection, sources, deadline_s)
+        )
     return AsOfCut(positions, files, file_ends=PositionVector(ends))
+
+
+async def _topic_positions(
+    moment_us: int, collection: Collection, sources: LagSources, deadline_s: float
+) -> PositionVector:
+    if not sources.tailers:
+        raise unavailable(f"no tailer is running that could look up a time in {collection.name}")
+    request = tailer_pb2.ReachRequest(
+        collection=collection.name, collection_id=collection.collection_id, at_us=moment_us
+    )
+    tailer = sources.directory.tailer(sources.tailers[0])
+    found = await tailer.reach(request, max(deadline_s - time.monotonic(), 0.001))
+    return PositionVector.from_proto(found.at)
 
 
 def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) -> PositionVector:

@@ -23,6 +23,7 @@ from aggregator.execution.session_catalog import (
 from aggregator.planning.prepared import PreparedStatement, ResolvedNames
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.statement import privileges, views
+from aggregator.statement.named_snapshots import pin_of
 from aggregator.statement.reader_values import BARE_USER
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Identity, Right
@@ -88,7 +89,10 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     if stamp is None or TEMPORARY_NAMES.get():
         await _check_session(run, statements, parsed, pinned)
     if run.rights.node:
-        return Authorized(await _expanded(run, statements, parsed, pinned), prepared, pinned)
+        parsed = await _expanded(run, statements, parsed, pinned)
+        if resolved.reads_snapshot:
+            await _fix_clock(run, parsed, metadata)
+        return Authorized(parsed, prepared, pinned)
     snapshot = metadata.snapshot
     check = privileges.Check(IDENTITY.get(), snapshot, pinned, reads)
     check.follow(run.rights, tables)
@@ -106,6 +110,8 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
             for key, one in pinned.items()
         }
     parsed = await _expanded(run, statements, parsed, pinned)
+    if resolved.reads_snapshot:
+        await _fix_clock(run, parsed, metadata)
     if lending and parsed.open_pivot is not None and run.zone:
         utc_views.check_pivots(parsed.statement.node)
     if run.lent_by:
@@ -182,15 +188,38 @@ def _recheck(
 async def _resolve(
     stamp: int | None, parsed: ParsedStatement, statements: StatementCache, metadata: Metadata
 ) -> ResolvedNames:
-    pinned = await metadata.views(parsed.tables)
-    # Check the tables in each view's SQL text, not its stored `reads`, which any client can forge.
-    reads = {
-        key: views.tables_of(view.version, (await statements.statement(view.version.sql)).tables)
-        for key, view in pinned.items()
-    }
-    tables = [*map(TableName.decode, parsed.tables)]
+    tables, names = [*map(TableName.decode, parsed.tables)], set(parsed.tables)
+    while True:
+        pinned = await metadata.views(sorted(names))
+        # Check the tables in each view's SQL, not its stored `reads`, which any client can forge.
+        reads = {key: await _tables_in(key, view, statements) for key, view in pinned.items()}
+        # Only that text shows whether it has an AS OF of its own for another view.
+        own = {one.encode() for key in reads for one in reads[key] if _has_own_cut(key, one)}
+        if own <= names:
+            break
+        names |= own
     is_unfolded = (table.unfolded_for_us is not None for table in chain(tables, *reads.values()))
-    return ResolvedNames(stamp, tables, pinned, reads, any(is_unfolded))
+    at_snapshot = (table.snapshot for table in chain(tables, *reads.values()))
+    return ResolvedNames(stamp, tables, pinned, reads, any(is_unfolded), any(at_snapshot))
+
+
+async def _tables_in(key: str, view: views.Pinned, statements: StatementCache) -> list[TableName]:
+    names = (await statements.statement(view.version.sql)).tables
+    return [
+        views.inside(TableName.decode(key), one) for one in views.tables_of(view.version, names)
+    ]
+
+
+def _has_own_cut(key: str, table: TableName) -> bool:
+    return table.snapshot != TableName.decode(key).snapshot
+
+
+async def _fix_clock(run: Run, parsed: ParsedStatement, metadata: Metadata) -> None:
+    """In a statement that reads only one snapshot, now() is the time of that snapshot."""
+    tables = [*map(TableName.decode, parsed.tables)]
+    collections = await metadata.collections(parsed.tables)
+    if len({table.snapshot for table in tables}) == 1:
+        run.now_us = pin_of(collections[parsed.tables[0]], tables[0].snapshot).created_us
 
 
 def _note_views(run: Run, pinned: views.Views) -> None:

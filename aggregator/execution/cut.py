@@ -385,7 +385,7 @@ class CutSelector:
                 return None
             if as_of is not None:
                 deadline_s = time.monotonic() + left_s(run, self.settings.margin_s)
-                return await as_of_cut(as_of, collection, self.log, deadline_s)
+                return await as_of_cut(as_of, collection, self.lag_sources(), deadline_s)
             return AsOfCut(positions_of(vectors, collection)) if vectors else None
 
         found = await gather([cut_of(name, one) for name, one in collections.items()])

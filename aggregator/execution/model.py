@@ -17,6 +17,7 @@ from aggregator.gather.answers import Gathered
 from aggregator.gather.assumed_cut import AssumedCut
 from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
 from aggregator.gather.routing import Route
+from aggregator.gather.schemas import schema_at
 from aggregator.planning.join_strategy import JoinLimits
 from aggregator.planning.plan_templates import BoundPlan
 from aggregator.planning.shape_plans import Tables
@@ -25,6 +26,7 @@ from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
 from aggregator.reads.plan import Plan, Read, State
 from aggregator.reads.shard_keys import may_skip_shards, slots_for, with_slots
+from aggregator.statement.named_snapshots import pin_of
 from aggregator.statement.privileges import needs_own_privileges
 from aggregator.statement.table_name import AsOf, TableName
 from alder.auth.model import Identity
@@ -248,7 +250,14 @@ class Cut:
     @cached_property
     def tables(self) -> Tables:
         """What the planner needs. Like the next properties, it serves all queries at this cut."""
-        return Tables(self.collections, self.states)
+        return Tables(self.collections, {name: self._state_of(name) for name in self.collections})
+
+    def _state_of(self, name: str) -> State:
+        collection = self.collections[name]
+        state = self.states[collection.collection_id]
+        if snapshot := TableName.decode(name).snapshot:
+            return replace(state, schema=schema_at(pin_of(collection, snapshot)))
+        return state
 
     @cached_property
     def has_unfolded_rows(self) -> bool:

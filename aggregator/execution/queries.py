@@ -313,9 +313,19 @@ class Queries:
         Raises AlderError if the statement is invalid or the caller may not run it.
         """
         allowed = await authorized(run, self._statements, self._metadata)
+        now_us = run.now_us or self.wall_clock_us()
         return await self._planning.run(
-            lambda: self._plans.literal_tree(allowed.statement, run.request)
+            lambda: self._plans.literal_tree(allowed.statement, run.request, now_us)
         )
+
+    async def cut_of(self, run: Run, names: Sequence[str]) -> Cut:
+        """One cut of some collections, without a check of privileges. Raises AlderError."""
+
+        async def attempt(collections: Mapping[str, Collection]) -> Cut:
+            return await self._cut_selector.select(run, collections)
+
+        run.coverage = Coverage()
+        return await self._attempts.run(run.sql, names, run.coverage, run.deadline_s, attempt)
 
     async def combined(self, sql: str, inputs: Sequence[Input], zone: str) -> pa.Table:
         """Runs a generated SELECT over tables in the aggregator's memory. Raises AlderError."""

@@ -49,7 +49,7 @@ async def warm_up(
 async def _plan(statements: StatementCache, plans: ShapePlans, sql: str) -> Plan:
     collection = Collection(_NAME, 0, shards=(Shard(0, 0, SLOTS, ""),))
     statement = await statements.statement(sql)
-    tables = Tables({_NAME: collection}, {0: State({}, _SCHEMA)})
+    tables = Tables({_NAME: collection}, {_NAME: State({}, _SCHEMA)})
     plan = await plans.plan(statement, query_pb2.ExecuteRequest(sql=sql), tables, {})
     if isinstance(plan, Missing):
         raise AssertionError("a statement without score() must not need text statistics")

@@ -7,15 +7,17 @@ changes only when the columns change. The plan cache is keyed by that version.
 """
 
 import itertools
+import zlib
 from collections import defaultdict
 from collections.abc import Hashable, Sequence, Set
 from dataclasses import dataclass, field, replace
-from functools import reduce
+from functools import lru_cache, reduce
 from typing import Final
 
 from alder.catalog.model import Collection, CollectionSettings, DeclaredColumn
+from alder.catalog.pins import Pin
 from alder.catalog.table_copy import TableCopy
-from alder.v1 import leaf_pb2
+from alder.v1 import catalog_pb2, leaf_pb2
 from alder_common.catalog.schema import FirstSeen, Schema
 from alder_common.lru import LruCache
 from alder_common.telemetry.metrics import Cache
@@ -26,6 +28,7 @@ ROUTES_MAX: Final = 8
 A leaf's cache has one entry per set of shards. A collection's cache has one entry per combination
 of leaves.
 """
+_PINNED_MAX: Final = 64
 _WITH_OWN_MAX: Final = 32
 _LAST: Final = FirstSeen(1 << 62, "", 0, 0, 0)
 
@@ -127,7 +130,29 @@ def add_declared_columns(schema: Schema, settings: CollectionSettings, table: Ta
     """The schema as queries see it, with the columns of CREATE TABLE or of a followed table."""
     if settings.columns and not settings.converts_records:  # They describe the records.
         schema = schema.with_declared({one.name: one.sql_type for one in settings.columns})
-    return schema.with_followed(table.columns) if table.columns else schema
+    return schema.with_followed(table.columns, table.dropped) if table.columns else schema
+
+
+def pinned_columns(schema: Schema, collection: Collection) -> bytes:
+    """The value of :attr:`Pin.columns`, from the schema as queries see it."""
+    settings = collection.settings
+    message = catalog_pb2.PinnedColumns(
+        schema=(Schema() if schema.is_empty else schema).to_proto(),
+        declared=() if settings.converts_records else settings.to_proto().columns,
+        table=collection.table.to_proto() if collection.table else None,
+    )
+    return zlib.compress(message.SerializeToString())
+
+
+@lru_cache(_PINNED_MAX)
+def schema_at(pin: Pin) -> Schema:
+    """The schema as queries saw it at a snapshot. Its version is that of no other schema."""
+    message = catalog_pb2.PinnedColumns.FromString(zlib.decompress(pin.columns))
+    settings = CollectionSettings.from_proto(
+        catalog_pb2.CollectionSettings(columns=message.declared)
+    )
+    schema = replace(Schema.from_proto(message.schema), version=-pin.created_us)
+    return add_declared_columns(schema, settings, TableCopy.from_proto(message.table))
 
 
 def _columns(schema: Schema) -> object:

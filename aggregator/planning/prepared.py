@@ -30,6 +30,7 @@ class ResolvedNames(NamedTuple):
     pinned: Views
     reads: Mapping[str, Sequence[TableName]]
     names_unfolded_rows: bool
+    reads_snapshot: bool
 
 
 class PreparedStatement:

@@ -76,14 +76,14 @@ class Missing:
 
 
 class Tables:
-    """The collections of a statement by table name, and their states by collection id.
+    """The collections of a statement and their states, by table name.
 
     ``versions`` and ``layouts`` are all that a plan depends on in them.
     """
 
-    def __init__(self, collections: Mapping[str, Collection], states: Mapping[int, State]) -> None:
+    def __init__(self, collections: Mapping[str, Collection], states: Mapping[str, State]) -> None:
         self.collections: Final = collections
-        self.states: Final = {name: states[one.collection_id] for name, one in collections.items()}
+        self.states: Final = states
         self.distributions: Final = {n: _distribution_of(n, one) for n, one in collections.items()}
         self.layouts: Final = _layouts([*self.distributions.values()])
         self.versions: Final = tuple(
@@ -165,7 +165,9 @@ class ShapePlans:
             _NAMES_MAX, Cache.COLUMN_NAMES
         )
 
-    def literal_tree(self, parsed: ParsedStatement, request: query_pb2.ExecuteRequest) -> Query:
+    def literal_tree(
+        self, parsed: ParsedStatement, request: query_pb2.ExecuteRequest, now_us: int
+    ) -> Query:
         """Returns the statement's tree with parameters and the current time replaced by literals.
 
         Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, UNSUPPORTED for a
@@ -177,7 +179,7 @@ class ShapePlans:
             )
         zone = checked_zone(request.time_zone)
         given = parameters.literals(parsed.parameters, request.parameters, bool(zone))
-        fixed = security.with_fixed_clock(parsed.statement.node, self._wall_clock_us(), bool(zone))
+        fixed = security.with_fixed_clock(parsed.statement.node, now_us, bool(zone))
         return parameters.fill_parameters(fixed, given)
 
     async def plan(

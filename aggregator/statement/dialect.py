@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from aggregator.statement import open_pivots, postgres_text, tables_read
-from aggregator.statement.table_name import POSITION, TIMESTAMP, AsOf, TableName
+from aggregator.statement.table_name import POSITION, SNAPSHOT, TIMESTAMP, AsOf, TableName
 from alder.catalog.field_types import quote
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
@@ -183,6 +183,13 @@ def _as_of_at(found: list[Token], place: int) -> tuple[AsOf, int] | None:
                     f"result or a position token, or AS OF {TIMESTAMP} '2026-01-31 12:00:00'",
                 )
             return AsOf(kind, literal.text[1:-1].replace("''", "'")), place + 4
+        case ["AS", "OF", "SNAPSHOT"]:
+            name = name_of(found[place + 3]) if place + 3 < len(found) else None
+            if not name:
+                raise AlderError(
+                    Reason.SYNTAX, "invalid AS OF; write AS OF SNAPSHOT NAME, without single quotes"
+                )
+            return AsOf(SNAPSHOT, name.lower()), place + 4
     return None
 
 

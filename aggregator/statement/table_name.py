@@ -14,16 +14,18 @@ from alder_common.sql.postgres_dialect import DATABASE
 
 POSITION: Final = "POSITION"
 TIMESTAMP: Final = "TIMESTAMP"
+SNAPSHOT: Final = "SNAPSHOT"
 STORED: Final = "STORED"
 """For ERASE: all stored rows at the query's cut, even deleted, replaced and expired ones."""
 _DEFAULT_SCHEMAS: Final = frozenset(
     {("main",), ("alder",), ("alder", "main"), ("memory",), ("memory", "main")}
     | {("public",), ("alder", "public"), (DATABASE, "public")}
 )
-_KINDS: Final = {POSITION[0]: POSITION, TIMESTAMP[0]: TIMESTAMP, STORED[0]: STORED}
+_KINDS: Final = {"P": POSITION, "T": TIMESTAMP, "N": SNAPSHOT, "S": STORED}
+_LETTERS: Final = {kind: letter for letter, kind in _KINDS.items()}
 _ENCODED: Final = re.compile(
     r"(?P<name>[^@]+)(?:@(?P<version>\d{1,18}))?(?:@U(?P<unfolded>\d{1,18}))?"
-    r"(?:@@(?:D(?P<unless>[^@]*)@)?(?P<kind>[PST])(?P<text>.*))?",
+    r"(?:@@(?:D(?P<unless>[^@]*)@)?(?P<kind>[NPST])(?P<text>.*))?",
     re.DOTALL,
 )
 
@@ -39,7 +41,7 @@ def is_default_schema(qualifier: Sequence[str]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class AsOf:
-    """The AS OF of a table: ``kind`` is POSITION or TIMESTAMP, ``text`` the literal after it.
+    """The AS OF of a table: ``text`` is the literal or name after the word ``kind``.
 
     ``except_at``: a position string, for DIFF; rows that also exist at those positions are left
     out.
@@ -50,6 +52,8 @@ class AsOf:
     except_at: str | None = None
 
     def __str__(self) -> str:
+        if self.kind == SNAPSHOT:
+            return f"AS OF SNAPSHOT {self.text}"
         literal = self.text.replace("'", "''")
         but = "" if self.except_at is None else f" BUT NOT AT '{self.except_at}'"
         return f"AS OF {self.kind} '{literal}'{but}"
@@ -82,6 +86,11 @@ class TableName:
         unfolded_for_us = int(found["unfolded"]) if found["unfolded"] else None
         return cls(found["name"], version, as_of, unfolded_for_us)
 
+    @property
+    def snapshot(self) -> str:
+        """The name of the snapshot at which the table is read; empty if there is none."""
+        return self.as_of.text if self.as_of and self.as_of.kind == SNAPSHOT else ""
+
     def encode(self) -> str:
         """Encodes name, version and AS OF as one identifier. A plain name is unchanged."""
         version = "" if self.version is None else f"@{self.version}"
@@ -89,7 +98,7 @@ class TableName:
         moment = ""
         if self.as_of is not None:
             except_at = "" if self.as_of.except_at is None else f"D{self.as_of.except_at}@"
-            moment = f"@@{except_at}{self.as_of.kind[0]}{self.as_of.text}"
+            moment = f"@@{except_at}{_LETTERS[self.as_of.kind]}{self.as_of.text}"
         return f"{self.name}{version}{moment}"
 
     def __str__(self) -> str:

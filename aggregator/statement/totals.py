@@ -125,7 +125,7 @@ class Groups:
         select = _checked_select(query)
         if _table_of(select) != _table_of(self.select):
             raise _not_in_groups(f"the collection {_table_of(select)}")
-        columns = map(_stored_column, (*self.keys, *self.states), self.columns)
+        columns = map(_stored_column, (*self.keys, *self.states), self.columns, strict=True)
         stored = tree.select(columns, tree.table(collection))
         both = SetOperation("UNION", (self.of_unfolded_rows(retain_us), stored), True)
         names = tuple(f"c{number}" for number in range(len(self.columns)))

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from aggregator.functions.allowed import OF_READER
-from aggregator.statement import barriers, published, tables_read
+from aggregator.statement import barriers, named_snapshots, published, tables_read
 from aggregator.statement.barriers import Barrier
 from aggregator.statement.table_name import TableName
 from aggregator.statement.totals import Groups
@@ -58,7 +58,7 @@ class Pinned:
 
 
 Views = Mapping[str, Pinned]
-"""The views of a query, keyed by their name in FROM without AS OF: ``v`` or ``v@2``."""
+"""The views of a query, keyed by :func:`bare` of their name in FROM."""
 
 
 def pin_views(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
@@ -67,24 +67,34 @@ def pin_views(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
     Raises AlderError(UNKNOWN_COLLECTION) for a name that is neither a collection nor a view.
     """
     found: dict[str, Pinned] = {}
-    waiting = [bare(TableName.decode(name)) for name in names if name not in snapshot.collections]
+    waiting = [TableName.decode(name) for name in names if name not in snapshot.collections]
     while waiting:
-        name = waiting.pop()
-        view = view_of(TableName.decode(name).name, snapshot) if name not in found else None
+        table = waiting.pop()
+        view = view_of(table.name, snapshot) if bare(table) not in found else None
         if view is not None:
-            version = _version(view, TableName.decode(name).version)
-            found[name] = Pinned(
-                view.name, version, view.accelerate, stored=_stored(view, snapshot)
-            )
-            waiting += version.reads
+            number = table.version
+            if table.snapshot and number is None:
+                number = named_snapshots.version_in(view, table.snapshot)
+            version = _version(view, number)
+            stored = _stored(view, version, snapshot, table.snapshot)
+            found[bare(table)] = Pinned(view.name, version, view.accelerate, stored=stored)
+            waiting += (inside(table, TableName.decode(name)) for name in version.reads)
     return found
 
 
-def _stored(view: Definition, snapshot: Snapshot) -> StoredGroups | None:
+def inside(view: TableName, table: TableName) -> TableName:
+    """A table that a view reads, at the snapshot at which the view is read."""
+    return replace(table, as_of=view.as_of) if view.snapshot and not table.as_of else table
+
+
+def _stored(view: Definition, version: Version, snapshot: Snapshot, at: str) -> StoredGroups | None:
     if view.totals is None:
         return None
-    retain_us = snapshot.collections[view.totals.collection].settings.retain_us
-    return StoredGroups(view.totals.collection, retain_us, _version(view, view.totals.version))
+    collection = snapshot.collections[view.totals.collection]
+    if at and version.number < view.totals.version:
+        return None  # It began to keep totals after the snapshot.
+    kept = named_snapshots.pin_of(collection, at) if at else collection.settings
+    return StoredGroups(collection.name, kept.retain_us, _version(view, view.totals.version))
 
 
 def view_of(name: str, snapshot: Snapshot) -> Definition | None:
@@ -129,7 +139,7 @@ def reads(names: Iterable[str], snapshot: Snapshot) -> list[str]:
         else:
             _version(view, table.version)
             known = view.name
-        found[bare(replace(table, name=known))] = None
+        found[replace(table, name=known, as_of=None).encode()] = None
     return list(found)
 
 
@@ -277,8 +287,8 @@ def _key(view: Pinned, name: TableName) -> str:
 
 
 def bare(name: TableName) -> str:
-    """Returns a table name without its AS OF, but with its version if it has one."""
-    return replace(name, as_of=None).encode()
+    """A table name with only what decides a view's version: its number, or a snapshot."""
+    return (name if name.snapshot else replace(name, as_of=None)).encode()
 
 
 def _version(view: Definition, number: int | None) -> Version:

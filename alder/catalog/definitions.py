@@ -5,7 +5,8 @@ refers to the newest version; ``name@2`` means version 2.
 """
 
 import re
-from dataclasses import asdict, dataclass
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
 from typing import Final
 
 from alder.auth.model import Publisher
@@ -126,7 +127,8 @@ class Version:
 class Definition:
     """A view or a saved query with all its versions, which are numbered from 1.
 
-    ``totals`` is set if the view keeps its groups when the rows expire.
+    ``totals`` is set if the view keeps its groups when the rows expire. ``snapshots`` has its
+    version in each named snapshot.
     """
 
     name: str
@@ -134,6 +136,7 @@ class Definition:
     versions: tuple[Version, ...]
     accelerate: bool = False
     totals: Totals | None = None
+    snapshots: Mapping[str, int] = field(default_factory=dict, hash=False)
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Definition) -> "Definition":
@@ -143,6 +146,7 @@ class Definition:
             message,
             versions=tuple(Version.from_proto(entry) for entry in message.versions),
             totals=Totals.from_proto(message.totals) if message.HasField("totals") else None,
+            snapshots=dict(message.snapshots),
         )
 
     def to_proto(self) -> catalog_pb2.Definition:

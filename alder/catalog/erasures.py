@@ -23,6 +23,7 @@ class Erasure:
     key_hashes: bytes = field(default=b"", repr=False)
     document_hashes: bytes = field(default=b"", repr=False)
     searched: PositionVector = field(default_factory=PositionVector, hash=False)
+    snapshots: tuple[str, ...] = ()
 
     @classmethod
     def from_proto(cls, message: erasure_pb2.Erasure) -> "Erasure":
@@ -32,6 +33,7 @@ class Erasure:
             message,
             log_ends=tuple(message.log_ends),
             remaining=tuple(message.remaining),
+            snapshots=tuple(message.snapshots),
             searched=PositionVector.from_proto(message.searched),
         )
 

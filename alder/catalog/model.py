@@ -19,6 +19,7 @@ from alder.catalog.erasures import Erasure
 from alder.catalog.identity import ServerIdentity
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
+from alder.catalog.pins import Pin
 from alder.catalog.positions import PositionVector
 from alder.catalog.proto_fields import from_message, to_message
 from alder.catalog.retention import Periods, RetentionState
@@ -96,6 +97,7 @@ class CollectionSettings:
     - ``retention``: the past of the two periods. The server sets it.
     - ``has_changed_indexes``: ``indexes`` was changed in place. The server sets it.
     - ``kept_rows``: set by the server while a view keeps totals of the collection.
+    - ``pins``: its cuts in named snapshots. The server sets them.
 
     The following settings need a collection with a key:
 
@@ -123,6 +125,7 @@ class CollectionSettings:
     retention: RetentionState = field(default_factory=RetentionState)
     has_changed_indexes: bool = False
     kept_rows: KeptRows | None = None
+    pins: tuple[Pin, ...] = ()
 
     @property
     def periods(self) -> Periods:
@@ -167,6 +170,7 @@ class CollectionSettings:
             kept_rows=KeptRows.from_proto(message.kept_rows)
             if message.HasField("kept_rows")
             else None,
+            pins=tuple(map(Pin.from_proto, message.pins)),
         )
 
     def to_proto(self) -> catalog_pb2.CollectionSettings:
@@ -180,6 +184,7 @@ class CollectionSettings:
             ],
             retention=self.retention.to_proto(),
             kept_rows=self.kept_rows and self.kept_rows.to_proto(),
+            pins=[pin.to_proto() for pin in self.pins],
         )
 
 

@@ -51,6 +51,7 @@ class TableCopy:
     - ``columns``: empty for a copy by a release that declared none.
     - ``version``: increases with each change, and from one copy to the next.
     - ``is_outdated``: it no longer gets the table's changes, and waits for the next copy.
+    - ``dropped``: the columns that the table has dropped. Older rows still have their values.
     """
 
     begin: int = 0
@@ -58,6 +59,7 @@ class TableCopy:
     columns: tuple[TableColumn, ...] = ()
     version: int = 0
     is_outdated: bool = False
+    dropped: tuple[str, ...] = ()
 
     def declares_same(self, stored: "TableCopy | None") -> bool:
         """True if the catalog has this declaration of a connector, apart from its own fields."""
@@ -68,7 +70,9 @@ class TableCopy:
         """Converts a protobuf message to a copy."""
         columns = (from_message(TableColumn, c, labels=tuple(c.labels)) for c in message.columns)
         end = message.end if message.HasField("end") else None
-        return from_message(cls, message, end=end, columns=tuple(columns))
+        return from_message(
+            cls, message, end=end, columns=tuple(columns), dropped=(*message.dropped,)
+        )
 
     def to_proto(self) -> catalog_pb2.TableCopy:
         """The copy as a protobuf message."""

@@ -288,7 +288,7 @@ class IndexSetting(_message.Message):
     def __init__(self, path: _Optional[str] = ..., kind: _Optional[str] = ...) -> None: ...
 
 class CollectionSettings(_message.Message):
-    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone", "index_name", "retention", "has_changed_indexes", "kept_rows")
+    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone", "index_name", "retention", "has_changed_indexes", "kept_rows", "pins")
     CLUSTER_BY_PATHS_FIELD_NUMBER: _ClassVar[int]
     RETAIN_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_US_FIELD_NUMBER: _ClassVar[int]
@@ -305,6 +305,7 @@ class CollectionSettings(_message.Message):
     RETENTION_FIELD_NUMBER: _ClassVar[int]
     HAS_CHANGED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     KEPT_ROWS_FIELD_NUMBER: _ClassVar[int]
+    PINS_FIELD_NUMBER: _ClassVar[int]
     cluster_by_paths: _containers.RepeatedScalarFieldContainer[str]
     retain_us: int
     history_us: int
@@ -321,7 +322,36 @@ class CollectionSettings(_message.Message):
     retention: RetentionState
     has_changed_indexes: bool
     kept_rows: KeptRows
-    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ..., index_name: _Optional[str] = ..., retention: _Optional[_Union[RetentionState, _Mapping]] = ..., has_changed_indexes: _Optional[bool] = ..., kept_rows: _Optional[_Union[KeptRows, _Mapping]] = ...) -> None: ...
+    pins: _containers.RepeatedCompositeFieldContainer[Pin]
+    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ..., index_name: _Optional[str] = ..., retention: _Optional[_Union[RetentionState, _Mapping]] = ..., has_changed_indexes: _Optional[bool] = ..., kept_rows: _Optional[_Union[KeptRows, _Mapping]] = ..., pins: _Optional[_Iterable[_Union[Pin, _Mapping]]] = ...) -> None: ...
+
+class Pin(_message.Message):
+    __slots__ = ("snapshot", "created_us", "at", "oldest_us", "clock_us", "retain_us", "columns")
+    SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    CREATED_US_FIELD_NUMBER: _ClassVar[int]
+    AT_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_US_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_US_FIELD_NUMBER: _ClassVar[int]
+    RETAIN_US_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    snapshot: str
+    created_us: int
+    at: _common_pb2.PositionVector
+    oldest_us: int
+    clock_us: int
+    retain_us: int
+    columns: bytes
+    def __init__(self, snapshot: _Optional[str] = ..., created_us: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., oldest_us: _Optional[int] = ..., clock_us: _Optional[int] = ..., retain_us: _Optional[int] = ..., columns: _Optional[bytes] = ...) -> None: ...
+
+class PinnedColumns(_message.Message):
+    __slots__ = ("schema", "declared", "table")
+    SCHEMA_FIELD_NUMBER: _ClassVar[int]
+    DECLARED_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FIELD_NUMBER: _ClassVar[int]
+    schema: _common_pb2.Schema
+    declared: _containers.RepeatedCompositeFieldContainer[DeclaredColumn]
+    table: TableCopy
+    def __init__(self, schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., declared: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ...) -> None: ...
 
 class KeptRows(_message.Message):
     __slots__ = ("since_us", "at", "oldest_us")
@@ -444,18 +474,20 @@ class Collection(_message.Message):
     def __init__(self, is_totals: _Optional[bool] = ..., name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., diverged_shards: _Optional[_Iterable[int]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ..., key_form: _Optional[_Union[_upgrade_pb2.KeyForm, str]] = ..., baseline: _Optional[_Union[_upgrade_pb2.Baseline, _Mapping]] = ..., has_untyped_keys: _Optional[bool] = ..., has_truncations: _Optional[bool] = ..., file_decisions: _Optional[_Iterable[str]] = ..., has_commits: _Optional[bool] = ..., first_name: _Optional[str] = ..., had_commits: _Optional[bool] = ...) -> None: ...
 
 class TableCopy(_message.Message):
-    __slots__ = ("begin", "end", "columns", "version", "is_outdated")
+    __slots__ = ("begin", "end", "columns", "version", "is_outdated", "dropped")
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     IS_OUTDATED_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
     begin: int
     end: int
     columns: _containers.RepeatedCompositeFieldContainer[TableColumn]
     version: int
     is_outdated: bool
-    def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[TableColumn, _Mapping]]] = ..., version: _Optional[int] = ..., is_outdated: _Optional[bool] = ...) -> None: ...
+    dropped: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[TableColumn, _Mapping]]] = ..., version: _Optional[int] = ..., is_outdated: _Optional[bool] = ..., dropped: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class TableColumn(_message.Message):
     __slots__ = ("name", "sql_type", "labels", "source_type", "default", "added_at", "comparison_warning", "has_shifted_arrays")
@@ -635,18 +667,27 @@ class DefinitionVersion(_message.Message):
     def __init__(self, version: _Optional[int] = ..., sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., parameters: _Optional[_Iterable[_Union[QueryParameter, _Mapping]]] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ..., tables: _Optional[_Iterable[_Union[BoundTable, _Mapping]]] = ..., strict: _Optional[bool] = ...) -> None: ...
 
 class Definition(_message.Message):
-    __slots__ = ("name", "kind", "versions", "accelerate", "totals")
+    __slots__ = ("name", "kind", "versions", "accelerate", "totals", "snapshots")
+    class SnapshotsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     VERSIONS_FIELD_NUMBER: _ClassVar[int]
     ACCELERATE_FIELD_NUMBER: _ClassVar[int]
     TOTALS_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: DefinitionKind
     versions: _containers.RepeatedCompositeFieldContainer[DefinitionVersion]
     accelerate: bool
     totals: Totals
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., versions: _Optional[_Iterable[_Union[DefinitionVersion, _Mapping]]] = ..., accelerate: _Optional[bool] = ..., totals: _Optional[_Union[Totals, _Mapping]] = ...) -> None: ...
+    snapshots: _containers.ScalarMap[str, int]
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., versions: _Optional[_Iterable[_Union[DefinitionVersion, _Mapping]]] = ..., accelerate: _Optional[bool] = ..., totals: _Optional[_Union[Totals, _Mapping]] = ..., snapshots: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class Totals(_message.Message):
     __slots__ = ("source", "collection", "version")
@@ -739,7 +780,7 @@ class CreateCollectionRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., colocate_with: _Optional[str] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ..., is_private: _Optional[bool] = ...) -> None: ...
 
 class CatalogEdit(_message.Message):
-    __slots__ = ("collection_id", "drop", "rename", "define", "undefine", "accelerate", "add_columns")
+    __slots__ = ("collection_id", "drop", "rename", "define", "undefine", "accelerate", "add_columns", "pin")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     DROP_FIELD_NUMBER: _ClassVar[int]
     RENAME_FIELD_NUMBER: _ClassVar[int]
@@ -747,6 +788,7 @@ class CatalogEdit(_message.Message):
     UNDEFINE_FIELD_NUMBER: _ClassVar[int]
     ACCELERATE_FIELD_NUMBER: _ClassVar[int]
     ADD_COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    PIN_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
     drop: DropCollectionRequest
     rename: RenameRequest
@@ -754,7 +796,20 @@ class CatalogEdit(_message.Message):
     undefine: UndefineRequest
     accelerate: AccelerateRequest
     add_columns: AddColumnsRequest
-    def __init__(self, collection_id: _Optional[int] = ..., drop: _Optional[_Union[DropCollectionRequest, _Mapping]] = ..., rename: _Optional[_Union[RenameRequest, _Mapping]] = ..., define: _Optional[_Union[DefineRequest, _Mapping]] = ..., undefine: _Optional[_Union[UndefineRequest, _Mapping]] = ..., accelerate: _Optional[_Union[AccelerateRequest, _Mapping]] = ..., add_columns: _Optional[_Union[AddColumnsRequest, _Mapping]] = ...) -> None: ...
+    pin: PinRequest
+    def __init__(self, collection_id: _Optional[int] = ..., drop: _Optional[_Union[DropCollectionRequest, _Mapping]] = ..., rename: _Optional[_Union[RenameRequest, _Mapping]] = ..., define: _Optional[_Union[DefineRequest, _Mapping]] = ..., undefine: _Optional[_Union[UndefineRequest, _Mapping]] = ..., accelerate: _Optional[_Union[AccelerateRequest, _Mapping]] = ..., add_columns: _Optional[_Union[AddColumnsRequest, _Mapping]] = ..., pin: _Optional[_Union[PinRequest, _Mapping]] = ...) -> None: ...
+
+class PinRequest(_message.Message):
+    __slots__ = ("name", "pin", "version", "remove")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PIN_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    pin: Pin
+    version: int
+    remove: bool
+    def __init__(self, name: _Optional[str] = ..., pin: _Optional[_Union[Pin, _Mapping]] = ..., version: _Optional[int] = ..., remove: _Optional[bool] = ...) -> None: ...
 
 class RenameRequest(_message.Message):
     __slots__ = ("name", "new_name")

@@ -24,7 +24,7 @@ class PartitionRecords(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., steps: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Erasure(_message.Message):
-    __slots__ = ("number", "user", "started_us", "finished_us", "count", "records", "log_ends", "waits_for", "remaining", "key_hashes", "document_hashes", "searched")
+    __slots__ = ("number", "user", "started_us", "finished_us", "count", "records", "log_ends", "waits_for", "remaining", "key_hashes", "document_hashes", "searched", "snapshots")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     STARTED_US_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class Erasure(_message.Message):
     KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
     DOCUMENT_HASHES_FIELD_NUMBER: _ClassVar[int]
     SEARCHED_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOTS_FIELD_NUMBER: _ClassVar[int]
     number: int
     user: str
     started_us: int
@@ -49,7 +50,8 @@ class Erasure(_message.Message):
     key_hashes: bytes
     document_hashes: bytes
     searched: _common_pb2.PositionVector
-    def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[bytes] = ..., document_hashes: _Optional[bytes] = ..., searched: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
+    snapshots: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[bytes] = ..., document_hashes: _Optional[bytes] = ..., searched: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., snapshots: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class EraseRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones", "repeated_member_matches", "has_untested_members", "key_hashes", "document_hashes", "searched")
@@ -156,7 +158,7 @@ class FindRecordsResponse(_message.Message):
     def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., current: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., forgotten: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., has_keys_without_rows: _Optional[bool] = ..., hides_rows: _Optional[bool] = ..., fold_state: _Optional[_Union[ShardsFoldState, _Mapping]] = ...) -> None: ...
 
 class ShardsFoldState(_message.Message):
-    __slots__ = ("shards", "shards_keeping", "time_us", "oldest_us", "last", "repeats", "uncounted")
+    __slots__ = ("shards", "shards_keeping", "time_us", "oldest_us", "last", "repeats", "uncounted", "pins")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     SHARDS_KEEPING_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
@@ -164,6 +166,7 @@ class ShardsFoldState(_message.Message):
     LAST_FIELD_NUMBER: _ClassVar[int]
     REPEATS_FIELD_NUMBER: _ClassVar[int]
     UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
+    PINS_FIELD_NUMBER: _ClassVar[int]
     shards: int
     shards_keeping: int
     time_us: int
@@ -171,7 +174,8 @@ class ShardsFoldState(_message.Message):
     last: bytes
     repeats: RecordSet
     uncounted: int
-    def __init__(self, shards: _Optional[int] = ..., shards_keeping: _Optional[int] = ..., time_us: _Optional[int] = ..., oldest_us: _Optional[int] = ..., last: _Optional[bytes] = ..., repeats: _Optional[_Union[RecordSet, _Mapping]] = ..., uncounted: _Optional[int] = ...) -> None: ...
+    pins: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, shards: _Optional[int] = ..., shards_keeping: _Optional[int] = ..., time_us: _Optional[int] = ..., oldest_us: _Optional[int] = ..., last: _Optional[bytes] = ..., repeats: _Optional[_Union[RecordSet, _Mapping]] = ..., uncounted: _Optional[int] = ..., pins: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class WithdrawnRange(_message.Message):
     __slots__ = ("source", "partition", "begin", "end")

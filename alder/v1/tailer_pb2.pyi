@@ -86,24 +86,28 @@ class ReleaseSourceResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class ReachRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "since", "sources")
+    __slots__ = ("collection", "collection_id", "since", "sources", "at_us")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     SOURCES_FIELD_NUMBER: _ClassVar[int]
+    AT_US_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     since: _common_pb2.PositionVector
     sources: _containers.RepeatedCompositeFieldContainer[_catalog_pb2.Source]
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., since: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., sources: _Optional[_Iterable[_Union[_catalog_pb2.Source, _Mapping]]] = ...) -> None: ...
+    at_us: int
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., since: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., sources: _Optional[_Iterable[_Union[_catalog_pb2.Source, _Mapping]]] = ..., at_us: _Optional[int] = ...) -> None: ...
 
 class ReachResponse(_message.Message):
-    __slots__ = ("missing", "begins")
+    __slots__ = ("missing", "begins", "at")
     MISSING_FIELD_NUMBER: _ClassVar[int]
     BEGINS_FIELD_NUMBER: _ClassVar[int]
+    AT_FIELD_NUMBER: _ClassVar[int]
     missing: str
     begins: _common_pb2.PositionVector
-    def __init__(self, missing: _Optional[str] = ..., begins: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
+    at: _common_pb2.PositionVector
+    def __init__(self, missing: _Optional[str] = ..., begins: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class DescribeTailerRequest(_message.Message):
     __slots__ = ("collection", "look", "with_machine")

@@ -145,9 +145,12 @@ class Schema:
             column_types=column_types,
         )
 
-    def with_followed(self, columns: Sequence[TableColumn]) -> Schema:
+    def with_followed(self, columns: Sequence[TableColumn], dropped: Sequence[str] = ()) -> Schema:
         """Returns the schema as queries see it, given the columns of a database table."""
-        found = self.with_declared({one.name: one.sql_type for one in columns})
+        fields = {at: tags for at, tags in self.fields.items() if paths.split(at)[0] not in dropped}
+        first_seen = {path: one for path, one in self.first_seen.items() if path in fields}
+        kept = replace(self, fields=fields, first_seen=first_seen)
+        found = kept.with_declared({one.name: one.sql_type for one in columns})
         followed = {paths.join([one.name]): one for one in columns}
         return replace(found, followed=followed, column_types={})
 

@@ -7,8 +7,8 @@ A record is removed only if all of these hold:
 - If the leaves store checkpoints, the checkpoints of every shard have it.
 - A shard that loses all its replicas can be built again without it: either from a checkpoint, or
   from the rest of the log because the record's rows have expired. The second way does not exist
-  for a collection with a key, where key versions and merged documents outlive their rows, or for
-  one whose log deletes rows of other sources.
+  for a collection with a key, where key versions and merged documents outlive their rows, for
+  one in a named snapshot, or for one whose log deletes rows of other sources.
 
 The reasons that this module returns complete the sentence "the log keeps records because ...".
 """
@@ -115,14 +115,15 @@ def young(first_young: int) -> Limit:
 
 def expired_until(collection: Collection, reports: Reports, partition: int) -> int:
     """The offset before which no shard needs a record in order to be built from nothing."""
-    if _deletes_elsewhere(collection):
+    if _deletes_elsewhere(collection) or collection.settings.pins:
         return 0
     return min(needs.unexpired[LOG_SOURCE, partition] for needs in reports.values())
 
 
 def _relies_on_checkpoints(collection: Collection) -> bool:
     is_chosen = collection.log_trimming is LogTrimming.CHECKPOINTED
-    return collection.keyed or is_chosen or _deletes_elsewhere(collection)
+    outlives_rows = collection.keyed or bool(collection.settings.pins)
+    return outlives_rows or is_chosen or _deletes_elsewhere(collection)
 
 
 def _deletes_elsewhere(collection: Collection) -> bool:

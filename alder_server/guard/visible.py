@@ -88,6 +88,8 @@ def _hide_internals(message: catalog_pb2.Collection, caller: Identity) -> None:
         message.ClearField("backed_up_us")
     if message.HasField("table") and not caller.may(Right.QUERY, message.name):
         message.table.ClearField("columns")  # Labels and defaults are values of rows.
+    for pin in message.settings.pins:
+        pin.ClearField("columns")
     if message.verdicts and not all(
         caller.may(right, message.name) for right in (Right.QUERY, Right.OPERATE)
     ):

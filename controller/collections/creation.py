@@ -82,6 +82,7 @@ def created(
             retention=RetentionState(created_us=topic.time_us if kept.removes_rows else 0),
             has_changed_indexes=False,
             kept_rows=None,
+            pins=(),
         ),
         sources=requests.sources(
             request.source_urls, topic.topic_id, topic.partitions, request.within

@@ -20,7 +20,7 @@ from controller.changes import (
     RemoveCollection,
     RemoveDefinition,
 )
-from controller.collections import columns, definitions, rebuild, requests, totals
+from controller.collections import columns, definitions, named_snapshots, rebuild, requests, totals
 from controller.settings import ControllerSettings
 
 EndOffsets = Callable[[Collection], tuple[int, ...]]
@@ -110,6 +110,7 @@ def apply_edits(
     for edit in edits:
         edited = edited.applied(_changes_of(edited, edit, settings, end_offsets))
     edited = _drop_unused_totals(edited)
+    named_snapshots.check_kept(state.snapshot, edited.snapshot)
     edited = edited.applied(list(totals.follow_views(state.snapshot, edited.snapshot)))
     _check_counts(state.snapshot, edited.snapshot, settings)
     return EditOutcome(state, edited)
@@ -141,11 +142,14 @@ def drop_changes(
 ) -> Sequence[Change]:
     """Drops a collection with its rebuild. Raises AlderError(UNKNOWN_COLLECTION, CONFLICT)."""
     collection = _serving(state.snapshot, request.name)
-    return (
+    changes = (
         *definitions.drop_readers(state.snapshot, request),
         *rebuild.aborted(state, collection),
         RemoveCollection(collection.name),
     )
+    # The commit would check this too, but the topic is deleted before it.
+    named_snapshots.check_kept(state.snapshot, state.applied(changes).snapshot)
+    return changes
 
 
 def _changes_of(
@@ -170,6 +174,8 @@ def _changes_of(
             return definitions.defined(snapshot, edit.define, settings)
         case "undefine":
             return definitions.undefined(snapshot, edit.undefine)
+        case "pin":
+            return named_snapshots.pinned(snapshot, edit.pin)
         case "accelerate":
             return definitions.accelerated(snapshot, edit.accelerate)
         case _:

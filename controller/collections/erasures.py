@@ -65,8 +65,10 @@ def begun(
     if collection.collection_id != collection_id:
         raise conflict(f"{collection.name} was rebuilt or replaced; repeat the statement")
     number = 1 + max((one.number for one in collection.erasures), default=0)
+    records = RecordSet.decode(erasure.records)
+    reached = (pin.snapshot for pin in collection.settings.pins if records.before(pin.at))
     remaining = (
-        *_sources(collection, RecordSet.decode(erasure.records)),
+        *_sources(collection, records),
         *(
             f"the groups of expired rows in {view.totals.collection}"
             for view in snapshot.definitions.values()
@@ -74,7 +76,8 @@ def begun(
         ),
         *erasure.remaining,
     )
-    kept = [*collection.erasures, replace(erasure, number=number, remaining=remaining)]
+    erasure = replace(erasure, number=number, remaining=remaining, snapshots=tuple(reached))
+    kept = [*collection.erasures, erasure]
     while len(kept) > KEPT_MAX or sum(map(_size_bytes, kept)) > KEPT_BYTES_MAX:
         if not kept.pop(0).finished_us:
             raise over_limit(

@@ -28,6 +28,7 @@ def report_fold_state(
     oldest_us = NOTHING_EXPIRED if visible.oldest_us is None else visible.oldest_us
     state.oldest_us = max(state.oldest_us, oldest_us) if state.shards else oldest_us
     state.time_us, state.shards = view.log_time.time_us(visible.ends), state.shards + 1
+    state.pins.extend(pin.created_us for pin in view.pins)
     if view.folds.kept is None:
         return
     fold = view.folds.last_before(at[CLOCK_PARTITION])

@@ -65,6 +65,7 @@ COUNTERS_KEY: Final = b"counters"
 SCHEMA_KEY: Final = b"schema"
 MANIFEST_KEY: Final = b"manifest"
 ERASURES_KEY: Final = b"erasures"
+PINS_KEY: Final = b"pins"
 REBUILD_KEY: Final = b"rebuild"
 """The key of the positions that a replica had before it was wiped for a rebuild.
 

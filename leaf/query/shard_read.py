@@ -26,6 +26,7 @@ from leaf.query.pruning import pruned
 from leaf.query.record_range import RowsInRange
 from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.remote.reading import CONTEXT, reading_for
+from leaf.rows import pinned_cuts
 from leaf.rows.row_ids import cut_ends
 from leaf.rows.upserts import is_of_files
 from leaf.scan.row_values import ShardPart
@@ -293,7 +294,8 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
     count_lookup(Cache.VISIBLE_ROWS, False)
     ends = cut_ends(view.streams, cut)
     missing = view.log_time.missing(ends, lambda stream: is_of_files(view.streams[stream]))
-    if missing is not None:
+    pin = None if missing is None else pinned_cuts.pin_at(view.pins, view.streams, ends)
+    if missing is not None and pin is None:
         source, partition = view.streams[missing]
         first, asked = (
             view.streams.offsets_of(some)[missing] for some in (view.log_time.floor(), ends)
@@ -309,9 +311,11 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
             **{BEFORE_HISTORY_KEY: "true"},
         )
     if view.unfolded:
-        found = unfolded_at(view, cut, view.unfolded)
+        clock_us = pin.clock_us if pin else view.log_time.time_us(ends)
+        found = unfolded_at(view, cut, view.unfolded, clock_us)
     else:
-        found = Visibility(view, ends, view.log_time.oldest_us(ends))
+        oldest_us = pinned_cuts.oldest_of(pin) if pin else view.log_time.oldest_us(ends)
+        found = Visibility(view, ends, oldest_us)
     if keeps and found.is_current:
         view.derived["visibility"] = cut, found
     return found

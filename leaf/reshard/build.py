@@ -9,7 +9,7 @@ The build keeps in memory one segment of rows, the parents' live tails and tombs
 numbers for each row.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import reduce
@@ -35,6 +35,7 @@ from leaf.reshard.quarantine import copy_quarantine, copy_redriven
 from leaf.reshard.rows import copy_rows
 from leaf.reshard.slots import SlotFinder
 from leaf.reshard.writer import ChildWriter
+from leaf.rows import pinned_cuts
 from leaf.rows.erasure_state import ErasureState
 from leaf.rows.row_ids import Streams
 from leaf.segment.page_cache import PageCache
@@ -84,7 +85,8 @@ def build_shard(
         built = stack.enter_context(closing(Store(target, keyspace.FAMILIES)))
         writer = ChildWriter(built, child.streams, kept, settings)
         _copy(opened, collection, SlotFinder(collection, documents), writer)
-        meta = _meta(opened, records, writer.log_times_us.tolist())
+        pins = frozenset.intersection(*(state.pin_times_us for state in states))
+        meta = _meta(opened, records, writer.log_times_us.tolist(), pins)
         writer.finish({**meta, keyspace.BASELINE_KEY: _baseline(states).SerializeToString()})
     return at
 
@@ -151,6 +153,7 @@ def _meta(
     parents: Sequence[Parent],
     records: Mapping[PartitionKey, StreamRecord],
     log_times_us: Sequence[int],
+    pin_times_us: Iterable[int],
 ) -> dict[bytes, bytes]:
     """Builds the metadata entries of the new shard.
 
@@ -164,6 +167,7 @@ def _meta(
         keyspace.SCHEMA_KEY: schema.to_proto().SerializeToString(),
         keyspace.REBUILD_KEY: keyspace.encode_positions(reached),
         keyspace.ERASURES_KEY: erasures.encode(),
+        keyspace.PINS_KEY: pinned_cuts.encode_times(pin_times_us),
     }
     starts = step_starts(parents)
     for stream, record in enumerate(records.values()):

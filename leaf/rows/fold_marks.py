@@ -1,6 +1,6 @@
 """The fold records that a shard has applied (:mod:`alder_common.records.folds`)."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -53,11 +53,16 @@ class FoldMarks:
         )
         return next(own, None) or Fold.none_yet(self.kept)
 
-    def extended(self, later: Mapping[int, Fold], floor_offset: int) -> FoldMarks:
-        """Adds records, and drops those that no cut from ``floor_offset`` on needs."""
+    def extended(self, later: Mapping[int, Fold], floor: int, pinned: Iterable[int]) -> FoldMarks:
+        """Adds records. Keeps those for the cuts from the offset ``floor`` on, and ``pinned``."""
         every = {**self.by_offset, **later}
-        first = max((offset for offset in every if offset < floor_offset), default=0)
-        return replace(self, by_offset={at: fold for at, fold in every.items() if at >= first})
+
+        def last_before(end: int) -> int:
+            return max((offset for offset in every if offset < end), default=0)
+
+        first, needed = last_before(floor), set(map(last_before, pinned))
+        kept = {at: fold for at, fold in every.items() if at >= first or at in needed}
+        return replace(self, by_offset=kept)
 
     def never_counted(self, streams: Streams) -> OldRows:
         """The rows that had expired before any view kept totals. ``kept`` must be set."""

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from functools import partial
 from math import inf
 from typing import Final
 
@@ -27,7 +26,7 @@ from leaf.segment.merge_job import MergePlan, merge_stored, merged_entries
 from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
-from leaf.shard.expiry import ExpiryTracker, are_obsolete, oldest_cut, rows_dropped
+from leaf.shard.expiry import ExpiryTracker, Removal, rows_dropped
 from leaf.shard.merge_choice import MergeState, next_merge, splits
 from leaf.shard.merge_failures import MergeFailures
 from leaf.shard.merge_policy import MergePolicy
@@ -109,11 +108,11 @@ class Compaction:
         replaced, view = self._replica.tombstones_replaced, self._replica.view
         if not self._is_purge_due():
             return
-        oldest, change = oldest_cut(view), None
-        gone, has_moved = self._expiry.scan(view, oldest)
+        removal, change = Removal(view), None
+        gone, has_moved = self._expiry.scan(view, removal)
         if has_moved and len(view.tombstones):
-            is_obsolete = partial(are_obsolete, view, oldest.visible.ends)
-            change = without(view, self._replica.segments, is_obsolete, 0.5, oldest.visible.ends)
+            ends = removal.oldest.visible.ends
+            change = without(view, self._replica.segments, removal.are_obsolete, 0.5, ends)
         if gone or change:
             self._commit(gone, change, replaced)
 

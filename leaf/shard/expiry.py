@@ -9,22 +9,28 @@ stored.
 While a view keeps totals, an expired row must also be folded at all these cuts. The tombstones
 after that fold stay too, with their rows (:mod:`leaf.snapshot.repeats`).
 
+The cuts of named snapshots count as well, however old they are. Only an erasure removes their rows.
+
 Everything here only reads a shard snapshot.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
+from pyroaring import FrozenBitMap
 
+from alder.catalog.pins import Pin
 from alder.catalog.positions import PositionVector, cut
 from alder_common.records.clock_records import CLOCK_PARTITION
 from alder_common.records.folds import Fold
 from leaf.rows.fold_marks import OldRows, settled_rows
+from leaf.rows.pinned_cuts import oldest_of
 from leaf.rows.row_ids import PLACE_MAX, RowIds, cut_ends, first_row_ids, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock, before
-from leaf.segment.dead_rows import rows_of
+from leaf.segment.dead_rows import NO_ROWS, bitmap_of, bitmap_of_ids, rows_of, united
+from leaf.segment.page_cache import ENTRY_BYTES
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import are_stored
@@ -35,28 +41,101 @@ from leaf.snapshot.visibility import Visibility
 Rows = NDArray[np.int64]
 
 
-class OldestCut(NamedTuple):
-    """What no query can see: the rows that are deleted at ``visible``, and the ``expired`` ones."""
+class KeptCut(NamedTuple):
+    """What a cut does not need: the rows that are deleted at ``visible``, and ``expired`` ones."""
 
     visible: Visibility
     expired: Sequence[OldRows]
 
+    def has_expired(self, segment: Segment) -> bool:
+        """True if that is known of all rows without reading them."""
+        return any(
+            segment.time_high_us < before_us and before(segment.last_row_ids, ends).all()
+            for before_us, ends in self.expired
+        )
 
-def oldest_cut(view: ShardView) -> OldestCut:
-    """Describes the oldest cut that can be queried."""
-    floor = view.log_time.floor()
-    ends = cut_ends(view.streams, PositionVector())
-    ends[: len(floor)] = floor
-    oldest_us = view.log_time.oldest_us(ends) if floor.any() else None
+    def unneeded_rows(self, segment: Segment) -> Rows | range:
+        """The sorted rows of a segment that are deleted or expired. Raises AlderError(CORRUPT)."""
+        if self.has_expired(segment):
+            return range(segment.rows)
+        dead = self.visible.dead_in(segment)
+        rows = np.empty(0, np.int64) if dead is None else rows_of(dead.bitmap)
+        if not (expired := [old for old in self.expired if segment.time_low_us < old.before_us]):
+            return rows
+        mask = np.logical_or.reduce([mask_of(segment, old) for old in expired])
+        mask[rows] = True
+        return np.flatnonzero(mask)
+
+
+class Removal:
+    """Decides what a shard can remove. Methods may raise AlderError(CORRUPT)."""
+
+    def __init__(self, view: ShardView) -> None:
+        self._view, floor = view, view.log_time.floor()
+        ends = cut_ends(view.streams, PositionVector())
+        ends[: len(floor)] = floor
+        oldest_us = view.log_time.oldest_us(ends) if floor.any() else None
+        fold = _fold_at_floor(view) if view.folds.kept else None
+        self.oldest: Final = _kept_cut(view, ends, oldest_us, fold)
+        """The oldest cut of the history."""
+        self._pinned = [
+            (pin, cut_ends(view.streams, pin.at), _cut_of_pin(view, pin)) for pin in view.pins
+        ]
+
+    def look_at(self, segments: Mask) -> None:
+        """Says which segments will be asked for, so that the tombstones are read only once."""
+        self.oldest.visible.needed = segments
+
+    def rows_of(self, segment: Segment) -> Rows | range:
+        """The sorted rows of a segment that can be removed."""
+        rows = self.oldest.unneeded_rows(segment)
+        if not (len(rows) and self._pinned):
+            return rows
+        needed = united([NO_ROWS, *self._pinned_rows(segment)])
+        needed = needed - bitmap_of_ids(segment, self._view.erasures.hidden)
+        return np.setdiff1d(rows, rows_of(needed), assume_unique=True) if needed else rows
+
+    def are_obsolete(self, block: TombstoneBlock) -> Mask:
+        """A mask of the tombstones that can be removed."""
+        mask = before(block.deleted_by, self.oldest.visible.ends)
+        for pin, ends, kept in self._pinned:
+            if not self._view.positions.reaches(pin.at):
+                mask[:] = False  # A record before the pin may yet replace a row through them.
+            mask &= before(block.deleted_by, kept.visible.ends) | ~before(block.deleted_by, ends)
+        mask[mask] = ~are_stored(self._view, block.deleted[mask])
+        return mask
+
+    def _pinned_rows(self, segment: Segment) -> Iterator[FrozenBitMap]:
+        """The rows that each pin needs. They are cached, because old segments stay for years."""
+        for pin, ends, kept in self._pinned:
+            if not before(segment.first_row_ids, ends).any() or kept.has_expired(segment):
+                continue
+            key = b"pin %d" % pin.created_us
+            needed = cast("FrozenBitMap | None", segment.blocks.peek_cached(key))
+            if needed is None:
+                mask = before(segment.row_ids(), ends)
+                mask[kept.unneeded_rows(segment)] = False
+                needed = bitmap_of(np.flatnonzero(mask))
+                if self._view.positions.reaches(pin.at):
+                    segment.blocks.keep(key, needed, ENTRY_BYTES + needed.__sizeof__())
+            yield needed
+
+
+def _kept_cut(view: ShardView, ends: RowIds, oldest_us: int | None, fold: Fold | None) -> KeptCut:
     expired = [] if oldest_us is None else [OldRows(oldest_us, ends | PLACE_MAX)]
-    if view.folds.kept is not None:
-        fold = _fold_at_floor(view)
+    if fold is not None:
         folded = view.folds.never_counted(view.streams), settled_rows(fold, view.streams)
         expired = [
             OldRows(min(old_us, one.before_us), one.ends) for old_us, _ in expired for one in folded
         ]
         ends = np.minimum(ends, cut_ends(view.streams, fold.counted_at))
-    return OldestCut(Visibility(view, ends, None), expired)
+    return KeptCut(Visibility(view, ends, None), expired)
+
+
+def _cut_of_pin(view: ShardView, pin: Pin) -> KeptCut:
+    has_totals = view.folds.kept is not None and view.folds.kept.since_us <= pin.created_us
+    fold = view.folds.last_before(pin.at[CLOCK_PARTITION]) if has_totals else None
+    return _kept_cut(view, cut_ends(view.streams, pin.at), oldest_of(pin), fold)
 
 
 def _fold_at_floor(view: ShardView) -> Fold:
@@ -66,35 +145,13 @@ def _fold_at_floor(view: ShardView) -> Fold:
     )
 
 
-def removable_rows(segment: Segment, oldest: OldestCut) -> Rows | range:
-    """The sorted rows of a segment that can be removed. Raises AlderError(CORRUPT)."""
-    expired = [old for old in oldest.expired if segment.time_low_us < old.before_us]
-    for before_us, ends in expired:
-        if segment.time_high_us < before_us and before(segment.last_row_ids, ends).all():
-            return range(segment.rows)
-    dead = oldest.visible.dead_in(segment)
-    rows = np.empty(0, np.int64) if dead is None else rows_of(dead.bitmap)
-    if not expired:
-        return rows
-    mask = np.logical_or.reduce([mask_of(segment, old) for old in expired])
-    mask[rows] = True
-    return np.flatnonzero(mask)
-
-
-def are_obsolete(view: ShardView, ends: RowIds, block: TombstoneBlock) -> Mask:
-    """A mask of the tombstones that can be removed, given the oldest cut. Raises CORRUPT."""
-    mask = before(block.deleted_by, ends)
-    mask[mask] = ~are_stored(view, block.deleted[mask])
-    return mask
-
-
 def first_unexpired(view: ShardView) -> PositionVector:
     """The positions from which a shard without a key can be built again with the same results.
 
     Event times may lie in the future, so the age of a record does not tell whether its rows have
     expired. Raises AlderError(CORRUPT).
     """
-    if not view.log_time.expires_rows:
+    if view.pins or not view.log_time.expires_rows:
         return PositionVector()
     oldest_us = view.log_time.oldest_us(view.log_time.floor())
     if oldest_us is None:
@@ -124,7 +181,7 @@ class ExpiryTracker:
     """
 
     def __init__(self) -> None:
-        self._floor: tuple[int, ...] = ()
+        self._limits: tuple[int, ...] = ()
         self._scopes: frozenset[int] = frozenset()
         self.droppable: Mapping[int, int] = {}
         """The number of removable rows, by segment number."""
@@ -135,28 +192,32 @@ class ExpiryTracker:
         That is the case if the start of the retained history has moved since the last scan, or if
         segments were added.
         """
-        floor = tuple(view.log_time.floor().tolist())
-        return any(floor) and (floor != self._floor or not view.segments.scope_set <= self._scopes)
+        is_same = _limits_of(view) == self._limits and view.segments.scope_set <= self._scopes
+        return not is_same and bool(view.log_time.floor().any())
 
-    def scan(self, view: ShardView, oldest: OldestCut) -> tuple[set[int], bool]:
-        """Counts the removable rows at the result of :func:`oldest_cut`. Raises CORRUPT.
+    def scan(self, view: ShardView, removal: Removal) -> tuple[set[int], bool]:
+        """Counts the removable rows. Raises AlderError(CORRUPT).
 
         Returns the numbers of the segments that can be dropped whole, and whether the start of the
         retained history has moved.
         """
-        floor = tuple(view.log_time.floor().tolist())
-        has_moved = floor != self._floor
+        limits = _limits_of(view)
+        has_moved = limits != self._limits
         known = {} if has_moved else self.droppable
         is_new = [one.number not in known for one in view.segments]
-        oldest.visible.needed = np.asarray(is_new, np.bool_)
+        removal.look_at(np.asarray(is_new, np.bool_))
         self.droppable = droppable = {
             segment.number: known[segment.number]
             if segment.number in known
-            else len(removable_rows(segment, oldest))
+            else len(removal.rows_of(segment))
             for segment in view.segments
         }
-        self._floor, self._scopes = floor, view.segments.scope_set
+        self._limits, self._scopes = limits, view.segments.scope_set
         return {s.number for s in view.segments if droppable[s.number] == s.rows}, has_moved
+
+
+def _limits_of(view: ShardView) -> tuple[int, ...]:
+    return *view.log_time.floor().tolist(), *(pin.created_us for pin in view.pins)
 
 
 def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
@@ -166,6 +227,6 @@ def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
     """
     if not (view.log_time.floor().any() or len(view.erasures.hidden)):
         return ()
-    oldest, by_number = oldest_cut(view), {segment.number: segment for segment in view.segments}
-    oldest.visible.needed = np.isin(list(by_number), segments)
-    return tuple(np.asarray(removable_rows(by_number[one], oldest), np.int64) for one in segments)
+    removal, by_number = Removal(view), {segment.number: segment for segment in view.segments}
+    removal.look_at(np.isin(list(by_number), segments))
+    return tuple(np.asarray(removal.rows_of(by_number[one]), np.int64) for one in segments)

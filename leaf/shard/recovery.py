@@ -30,6 +30,7 @@ from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, Manifest, StreamRecord
 from leaf.remote.reading import ObjectStorage
+from leaf.rows import pinned_cuts
 from leaf.rows.clock_marks import ClockMarks
 from leaf.rows.erasure_state import ErasureState
 from leaf.rows.fold_marks import FoldMarks
@@ -65,6 +66,7 @@ class Recovered:
     baseline: ReplicaBaseline = field(default_factory=ReplicaBaseline)
     clock_marks: ClockMarks = field(default_factory=ClockMarks)
     folds: Mapping[int, Fold] = field(default_factory=dict)
+    pin_times_us: frozenset[int] = frozenset()
 
     def acceptance(self, collection_id: int) -> AcceptanceState:
         """The initial state for accepting pushes. The epoch is set with the first push."""
@@ -222,6 +224,7 @@ def recover(
         ReplicaBaseline.FromString(store.get(keyspace.META, keyspace.BASELINE_KEY) or b""),
         _clock_marks(store),
         dict(_folds(store)),
+        pinned_cuts.decode_times(store.get(keyspace.META, keyspace.PINS_KEY) or b""),
     )
 
 

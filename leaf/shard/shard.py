@@ -7,7 +7,7 @@ and never see a partly applied push. A failed commit leaves the view unchanged.
 """
 
 import time
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence, Set
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -16,6 +16,7 @@ from typing import Final, cast
 import pyarrow as pa
 
 from alder.catalog.model import CollectionSettings
+from alder.catalog.pins import Pin
 from alder.catalog.positions import PositionVector
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.erasures import ERASURES_PARTITION, RecordSet
@@ -24,6 +25,7 @@ from alder_common.telemetry.metrics import Cache
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
 from leaf.remote.reading import ObjectStorage
+from leaf.rows import pinned_cuts
 from leaf.rows.clock_marks import ClockMark
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide
@@ -158,6 +160,7 @@ class Shard:
         runs = cast("Sequence[StoredRun]", recovered.tombstones.archive.runs)
         for stored in (*recovered.segments, *runs):
             segments.watch(stored, stored.number)
+        self._follow_pins(self._collection.pins, recovered.pin_times_us)
 
     @property
     def view(self) -> ShardView:
@@ -275,18 +278,28 @@ class Shard:
         return collection != self._collection
 
     def change_settings(self, collection: CollectionSettings) -> None:
-        """Follows the periods, indexes and totals that were changed in place.
+        """Follows the periods, indexes, totals and snapshots that were changed in place.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written. The shard must then be
         reopened, which also gives it the settings.
         """
         with self._replica.lock:
             self._writer.write_all()  # No write may be deferred once rows can be removed.
+            self._follow_pins(collection.pins, {pin.created_us for pin in self.view.pins})
             log_time = self.view.log_time.with_settings(collection)
             log_time = replace(log_time, has_keys=self.keyed and log_time.removes_rows)
             folds = replace(self.view.folds, kept=collection.kept_rows)
             self._replica.view = replace(self.view, log_time=log_time, folds=folds)
             self._collection = self.compaction.collection = self.sealing.collection = collection
+
+    def _follow_pins(self, pins: Sequence[Pin], stored: Set[int]) -> None:
+        kept = pinned_cuts.accepted(pins, stored, self.view.streams, self.view.log_time)
+        if (times_us := {pin.created_us for pin in kept}) != stored:
+            batch = self.store.batch()
+            batch.put(keyspace.META, keyspace.PINS_KEY, pinned_cuts.encode_times(times_us))
+            self._replica.commit(batch)
+        if kept != self.view.pins:
+            self._replica.view = replace(self.view, pins=kept)
 
     def sync(self) -> None:
         """Makes all applied pushes durable, including those that only advanced a position.

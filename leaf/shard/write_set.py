@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder_common.catalog.schema import Schema
+from alder_common.records.clock_records import CLOCK_PARTITION
 from alder_common.records.folds import Fold
 from alder_common.store.rocksdb import Batch
 from leaf.format import keyspace
@@ -120,7 +121,9 @@ class WriteSet:
         view, changes = self.view, dict(self.metadata)
         floor = view.streams.offsets_of(view.log_time.floor())
         floor_offset = int(floor[self.stream]) if self.stream < len(floor) else 0
-        folds = view.folds.extended(later, floor_offset)
+        folds = view.folds.extended(
+            later, floor_offset, (one.at[CLOCK_PARTITION] for one in view.pins)
+        )
         for offset in (*view.folds.by_offset, *later):
             if offset not in folds.by_offset:
                 changes[keyspace.fold_key(offset)] = None

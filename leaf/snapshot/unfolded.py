@@ -32,8 +32,10 @@ from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
 
 
-def unfolded_at(view: ShardView, cut: PositionVector, read: UnfoldedRead) -> Visibility:
-    """The unfolded rows at a cut. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+def unfolded_at(
+    view: ShardView, cut: PositionVector, read: UnfoldedRead, clock_us: int
+) -> Visibility:
+    """The unfolded rows at a cut with this clock. Raises AlderError(UNAVAILABLE, CORRUPT)."""
     if view.folds.kept is None:
         raise unavailable("a leaf has not learned yet that a view keeps totals; try again")
     streams, ends = view.streams, cut_ends(view.streams, cut)
@@ -44,9 +46,9 @@ def unfolded_at(view: ShardView, cut: PositionVector, read: UnfoldedRead) -> Vis
             "positions for AS OF from a result"
         )
     repeats = Repeats(view, fold)
-    oldest_us, now_us = None, view.log_time.time_us(ends)
-    if now_us and read.retain_us:
-        oldest_us = oldest_kept_us(now_us, read.retain_us, clock_lead_us(read.retain_us))
+    oldest_us = None
+    if clock_us and read.retain_us:
+        oldest_us = oldest_kept_us(clock_us, read.retain_us, clock_lead_us(read.retain_us))
     return _Unfolded(
         view,
         ends,

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Any, Final, cast
 
+from alder.catalog.pins import Pin
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder_common.catalog.schema import Schema
 from leaf.format.keyspace import Counters
@@ -49,6 +50,7 @@ class ShardView:
     rows_redriven: int = 0
     generations: Generations = NEVER_TRUNCATED
     folds: FoldMarks = field(default_factory=FoldMarks)
+    pins: tuple[Pin, ...] = ()
     unfolded: UnfoldedRead | None = None
     """If set, queries see the rows that are not folded, instead of those that have not expired."""
     number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)

@@ -16,6 +16,16 @@ NAMED_PARTITIONS_MAX: Final = 3
 """A message about missing records lists at most this many partitions."""
 
 
+def offsets_at(collection: Collection, drivers: Drivers, time_us: int) -> tailer_pb2.ReachResponse:
+    """Finds the offsets of a collection's topics at a time. Blocks, and raises AlderError."""
+    offsets = {
+        (source.name, partition): offset
+        for source in collection.sources
+        for partition, offset in drivers.of(source).offsets_at(source, time_us).items()
+    }
+    return tailer_pb2.ReachResponse(at=PositionVector(offsets).to_proto())
+
+
 def gaps_of(collection: Collection, drivers: Drivers, resumes: bool) -> tailer_pb2.ReachResponse:
     """Reports the records that a collection's topics and files no longer have.
 

@@ -137,7 +137,11 @@ class Redriver:
     async def redrive(self, offsets: Collection[int]) -> Outcomes:
         """Redrives the records at these offsets, and returns the outcome of each."""
         outcomes = dict.fromkeys(offsets, GONE)
-        left = sorted(outcomes)
+        key = self._what.source.name, self._what.partition.partition
+        for pin in self._what.collection.settings.pins:
+            reason = f"it would change the snapshot {pin.snapshot}; append its document again"
+            outcomes |= {offset: reason for offset in offsets if offset < pin.at[key]}
+        left = sorted(offset for offset, outcome in outcomes.items() if outcome == GONE)
         loop = asyncio.get_running_loop()
         builder = await loop.run_in_executor(self._executor, self._what.make_builder)
         while left:

@@ -4,7 +4,7 @@ Each kind has a class ``Driver`` in ``tailer/sources/KIND/driver.py``. A kind wi
 implements :meth:`SourceDriver.open`; any other implements :meth:`SourceDriver.connector`.
 """
 
-from collections.abc import Callable, Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from importlib import import_module
@@ -124,6 +124,10 @@ class SourceDriver:
     def gaps(self, source: Source) -> Iterable[Gap]:
         """Checks what an external source has lost, by metadata. Blocks, and raises AlderError."""
         return ()
+
+    def offsets_at(self, source: Source, time_us: int) -> Mapping[int, int]:
+        """For a topic, the first later record of each partition. Blocks, and raises AlderError."""
+        return {}
 
     def regrouped(self, source: Source) -> Iterable[Gap]:
         """The partitions that an earlier release divided into other records. Blocks."""

@@ -32,6 +32,7 @@ _RECEIPT: Final[Columns] = [
     ("finished", "TIMESTAMP"),
     ("waits_for", "VARCHAR"),
     ("remaining", "VARCHAR[]"),
+    ("snapshots", "VARCHAR[]"),
 ]
 _WAIT_SHARE: Final = 0.8
 """How much of its remaining time the statement waits for a step of the job."""
@@ -154,7 +155,8 @@ def _row(name: str, one: Erasure) -> Sequence[object]:
     position = vectors_text({name: log_positions(one.log_ends)}) if one.log_ends else None
     state = "finished" if one.finished_us else "running"
     progress = one.started_us, one.finished_us or None, one.waits_for or None
-    return one.count, position, name, one.number, state, one.user, *progress, one.remaining
+    places = one.remaining, one.snapshots
+    return one.count, position, name, one.number, state, one.user, *progress, *places
 
 
 def parse(sql: str, first: Sequence[Token]) -> Erase | ShowErasures | None:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import Collection
 from alder.catalog.sources import Source
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder_common.interfaces.tiers import CatalogClient, LogReader
 from tailer.settings import TailerSettings
 from tailer.sources.driver import Gap, Opening, Polled, SourceDriver
@@ -74,6 +74,21 @@ class Driver(SourceDriver):
             elif begin > needed:
                 why = f"its offsets up to {begin - 1} were removed by its retention"
                 yield Gap(one.partition, f"{name} now begins at offset {begin}: {why}", begin)
+
+    def offsets_at(self, source: Source, time_us: int) -> Mapping[int, int]:
+        if not source.partitions:
+            return {}
+        url, numbers = TopicUrl.parse(source.url), tuple(one.partition for one in source.partitions)
+        found = self.kafka.offsets_at(url, numbers, max(0, time_us // 1_000 + 1))
+        for gap in self.gaps(source):
+            # The removed records may be earlier or later than the time.
+            if gap.begin_offset is None or found[gap.partition] <= gap.begin_offset:
+                raise AlderError(
+                    Reason.OUT_OF_RANGE,
+                    f"the offsets at that time are unknown, because {gap.reason}; use a later "
+                    "time, AS OF POSITION or a snapshot",
+                )
+        return found
 
     def replay_problem(self, source: Source) -> str:
         if source.is_topic and self.kafka.is_compacted(TopicUrl.parse(source.url)):

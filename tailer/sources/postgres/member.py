@@ -249,4 +249,4 @@ def _declaration(state: State) -> TableCopy | None:
         values.declared(one, name, state.near_infinity, state.shifted_arrays)
         for one in state.table.columns
     )
-    return TableCopy(state.begin, state.end, columns)
+    return TableCopy(state.begin, state.end, columns, dropped=state.table.dropped)

@@ -4,6 +4,7 @@ Replication does not report migrations, so two definitions are compared. Anythin
 between them, also a change that was undone.
 """
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -43,18 +44,37 @@ def continued(now: Definition, before: Table, offset: int) -> Table:
     if table.oid != before.oid:
         raise NeedsSnapshot("the table was replaced")
     parts = {one.oid: one for one in table.parts}
+    dropped = tuple(name for name in before.sent if name not in table.sent)
+    if dropped and not (before.is_typed and _has_keys(before)):
+        raise NeedsSnapshot("a column was dropped, and its rows have no key but their values")
     for old in before.parts:
         if old.oid not in parts:
             raise NeedsSnapshot(f"{old.name} was dropped or detached")
-        _check_part(parts[old.oid], old, table.sent_by(parts[old.oid]), before.sent_by(old))
-    count = len(before.columns)
+        left = tuple(name for name in before.sent_by(old) if name not in dropped)
+        expected = _after_drops(old, len(dropped))
+        _check_part(parts[old.oid], expected, table.sent_by(parts[old.oid]), left)
+    kept = [one for one in before.columns if one.name not in dropped]
+    count = len(kept)
     if len(table.columns) < count:
-        raise NeedsSnapshot("a column was dropped")
+        raise NeedsSnapshot("a column was left out")
     columns = [
-        *(_kept(*pair) for pair in zip(table.columns, before.columns, strict=False)),
+        *(_kept(*pair) for pair in zip(table.columns, kept, strict=False)),
         *(_added(one, now, before, offset) for one in table.columns[count:]),
     ]
-    return replace(table, columns=tuple(columns), is_typed=before.is_typed)
+    dropped = (*before.dropped, *dropped)
+    return replace(table, columns=tuple(columns), is_typed=before.is_typed, dropped=dropped)
+
+
+def _has_keys(table: Table) -> bool:
+    return table.only_inserts or all(one.key for one in table.parts)
+
+
+def _after_drops(part: Part, count: int) -> Part:
+    """A part as it would be if so many columns were dropped, and nothing else had happened."""
+    if count and not part.history:
+        raise NeedsSnapshot("a column was dropped or renamed")
+    history = re.sub(r"\((\d+),", lambda drops: f"({int(drops[1]) + count},", part.history)
+    return replace(part, history=history)
 
 
 def _check_part(now: Part, old: Part, sent: tuple[str, ...], old_sent: tuple[str, ...]) -> None:
@@ -92,9 +112,9 @@ def _kept(now: Column, old: Column) -> Column:
 
 
 def _added(column: Column, now: Definition, before: Table, offset: int) -> Column:
-    if any(column.name in before.sent_by(one) for one in before.parts):
+    if any(column.name in (*before.sent_by(one), *before.dropped) for one in before.parts):
         raise NeedsSnapshot(f"its rows already had values in {column.name}")
-    if not (before.only_inserts or all(one.key for one in before.parts)):
+    if not _has_keys(before):
         raise NeedsSnapshot("a column was added, and its rows have no key but their values")
     # A part that is younger than the column has no rows without it.
     defaults = {own[column.name] for own in now.defaults.values() if column.name in own}

@@ -298,7 +298,8 @@ def _relation(data: bytes) -> _Relation:
 def _route(cursor: Cursor, part: Part, relation: _Relation) -> _Route:
     table, names = cursor.table, tuple(relation.types)
     has_key = relation.key >= {*part.key} if part.key else relation.is_full or table.only_inserts
-    fits = has_key and table.sent_by(part)[: len(names)] == names
+    left = tuple(name for name in names if name not in table.dropped)
+    fits = has_key and table.sent_by(part)[: len(left)] == left
     defaults = [None if one.default is None else one.default.encode() for one in table.columns]
     return _Route(
         cursor,

@@ -164,6 +164,8 @@ class Roster:
             return
         try:
             table = continued(now, cursor.table, member.end)
+            if cursor.doubts and table.dropped != cursor.table.dropped:
+                raise NeedsSnapshot("a column was dropped while long values were read again")
             if parts := now.unseen_parts(cursor.table):
                 if (lsn := await self.database.lsn_if_empty(parts)) is None:
                     raise NeedsSnapshot(f"{parts[0].name} may have rows that were not replicated")

@@ -12,7 +12,7 @@ from tailer.sources.postgres.decimals import first_scale
 from tailer.sources.postgres.tables import Column, Part, Table, written_by
 from tailer.sources.postgres.values import untyped
 
-STATE_FORMAT: Final = 2
+STATE_FORMAT: Final = 3
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,6 +75,7 @@ class Table:
     - ``excluded``: the numbers of the columns that the user has left out.
     - ``partitioned``: the table and its partitions, as far as they have partitions instead of rows.
     - ``is_typed``: false for a copy by a release that declared no columns.
+    - ``dropped``: the columns that were dropped since the copy began. Older events still have them.
     """
 
     oid: int
@@ -86,6 +87,7 @@ class Table:
     partitioned: tuple[int, ...] = ()
     only_inserts: bool = False
     is_typed: bool = True
+    dropped: tuple[str, ...] = ()
 
     @property
     def oids(self) -> list[int]:

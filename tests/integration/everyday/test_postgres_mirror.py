@@ -154,6 +154,30 @@ def test_new_partitions_need_no_copy_unless_they_bring_rows(t):
         t.check()
 
 
+def test_a_dropped_column_keeps_the_copy_its_history_and_its_snapshots(t):
+    follow(t, "(id int PRIMARY KEY, note text, extra jsonb, v int)")
+    t.write("""INSERT INTO @ VALUES (1, 'a', '{"x": 1}', 1)""")
+    t.check()
+    [(*_, position)] = t.db.execute(f"CREATE SNAPSHOT before OF {t.name}").fetchall()
+    at_snapshot = t.db.execute(f"FROM {t.name} AS OF SNAPSHOT before").fetchall()
+    t.write(
+        "INSERT INTO @ VALUES (2, 'b', NULL, 2); ALTER TABLE @ DROP note, DROP extra;"
+        "INSERT INTO @ VALUES (3, 3)"
+    )
+    t.write("ALTER TABLE @ ADD w int; UPDATE @ SET w = 7 WHERE id = 2")
+    t.check()
+    assert t.copy() == 0
+    assert t.db.execute(f"FROM {t.name} AS OF POSITION '{position}'").fetchall() == [(1, 1, None)]
+    assert t.db.execute(f"FROM {t.name} AS OF SNAPSHOT before").fetchall() == at_snapshot
+    assert "a" in at_snapshot[0]
+    t.write("ALTER TABLE @ ADD note text; INSERT INTO @ (id) VALUES (4)")
+    eventually(lambda: "in the snapshot before" in t.error(), "the refusal of a new copy")
+    assert t.db.execute(f"FROM {t.name} AS OF SNAPSHOT before").fetchall() == at_snapshot
+    t.db.execute("DROP SNAPSHOT before")
+    t.check()
+    assert t.copy() > 0
+
+
 def test_a_publication_may_name_a_schema_or_columns(t):
     t.write(
         "CREATE SCHEMA s; CREATE TABLE s.t (id int PRIMARY KEY); INSERT INTO s.t VALUES (1);"

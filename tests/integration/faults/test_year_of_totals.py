@@ -5,15 +5,12 @@ random moments, its shards are split and merged, and it is restored from a backu
 """
 
 import random
-import shutil
-import subprocess
 from collections import defaultdict
 from dataclasses import dataclass, field
 from datetime import timedelta
 
-import fork_server
 import pytest
-from simulated_time import timed_server
+from simulated_time import restore, succeed, timed_server
 from waiting import eventually
 
 STEP = timedelta(days=3)
@@ -89,19 +86,6 @@ def change_with_sql(connection, model, now):
     model.sent[changed] = now
     for key in deleted:
         del model.counted[key]
-
-
-def succeed(done):
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
-def restore(deployment, root):
-    succeed(deployment.alder("backup", "create", str(root / "backups")))
-    deployment.processes["serve"].kill()
-    shutil.rmtree(root / "data")
-    command = ["backup", "restore", str(root / "backups"), "--data", str(root / "data")]
-    succeed(subprocess.run([*fork_server.alder(), *command], capture_output=True, text=True))
-    deployment.start()
 
 
 @pytest.mark.slow

@@ -7,12 +7,15 @@ must also lead to the result at its position, and all attempts to send it must b
 import random
 import secrets
 from collections import Counter
+from datetime import UTC, datetime, timedelta
 from threading import Event
 
 import duckdb
 import pytest
 import volume
 from catalog_stores import Etcd
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 from elections import leader_among, shared_cluster
 from jvm import free_port
 from listening_server import listening
@@ -175,12 +178,32 @@ def test_every_transition_is_delivered_and_a_repeat_has_the_same_id(scenario):
     assert repeats
 
 
-def test_a_replay_of_a_kafka_source_is_refused(tmp_path, kafka):
-    topic = kafka.new_topic()
-    kafka.produce(topic, [b'{"n": 1}'])
+def test_a_topic_is_read_and_replayed_at_earlier_times(tmp_path, kafka):
+    topic, begin = kafka.new_topic(partitions=2), datetime.now(UTC).replace(microsecond=0)
+    times = [begin - timedelta(minutes=minutes) for minutes in (50, 40, 20, 30, 10)]
+    producer = Producer({"bootstrap.servers": kafka.bootstrap})
+    for n, (at, partition) in enumerate(zip(times, (0, 1, 0, 0, 1), strict=True)):
+        stamp = int(at.timestamp() * 1_000)
+        producer.produce(topic, b'{"n": %d}' % n, partition=partition, timestamp=stamp)
+    producer.flush()
     with listening(tmp_path) as server, server.connect() as db:
         db.create_collection("t", source_urls=[kafka.url(topic)])
-        eventually(lambda: db.execute("FROM t").fetchall(), "the record", Error)
-        for sql in "TEST ALERT AS FROM t", "FROM t AS OF TIMESTAMP '2001-01-01'":
-            with pytest.raises(Error, match="reads a Kafka topic"):
-                db.execute(sql)
+        eventually(lambda: len(db.execute("FROM t").fetchall()) == 5, "the records", Error)
+
+        def numbers(at):
+            return [n for (n,) in db.execute(f"SELECT n FROM t ORDER BY n AS OF TIMESTAMP '{at}'")]
+
+        assert numbers("2001-01-01") == []
+        assert numbers(times[1] - timedelta(microseconds=1)) == [0]
+        assert numbers(times[1]) == numbers(times[3]) == [0, 1]  # 3 follows a later record.
+        assert numbers(times[2]) == [0, 1, 2, 3]
+        assert numbers(begin) == [0, 1, 2, 3, 4]
+        replay = f"TEST ALERT UNTIL '{begin}' EVERY '5 minutes' AS SELECT n FROM t WHERE n = 2"
+        [(at, change, *_)] = db.execute(replay).fetchall()
+        assert (at.replace(tzinfo=UTC), change) == (times[2], "fired")
+        admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
+        for removal in admin.delete_records([TopicPartition(topic, 0, 2)]).values():
+            removal.result()
+        with pytest.raises(Error, match="offsets at that time are unknown"):
+            numbers(times[0])
+        assert numbers(begin) == [0, 1, 2, 3, 4]

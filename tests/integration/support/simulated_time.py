@@ -1,10 +1,13 @@
 """A real server whose log reads the time from a file, so that a test can let months pass."""
 
+import shutil
+import subprocess
 import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import fork_server
 from deployment import Deployment, standalone
 from waiting import eventually
 
@@ -44,3 +47,17 @@ def timed_server(root, leaf_settings, leaves=1, days_ago=400):
     process = deployment.processes["serve"]
     process.program, process.fresh = (str(PROGRAM), str(server.path)), True
     return server
+
+
+def succeed(done):
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def restore(deployment, root):
+    """Replaces the server's data with a new backup of it."""
+    succeed(deployment.alder("backup", "create", str(root / "backups")))
+    deployment.processes["serve"].kill()
+    shutil.rmtree(root / "data")
+    command = ["backup", "restore", str(root / "backups"), "--data", str(root / "data")]
+    succeed(subprocess.run([*fork_server.alder(), *command], capture_output=True, text=True))
+    deployment.start()

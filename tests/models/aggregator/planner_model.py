@@ -46,7 +46,8 @@ class Planning:
         read = {name: self._collections[name] for name in parsed.tables}
         fetched = set()
         while True:
-            plan = await self.plans.plan(parsed, request, Tables(read, self._states), {})
+            states = {name: self._states[one.collection_id] for name, one in read.items()}
+            plan = await self.plans.plan(parsed, request, Tables(read, states), {})
             if isinstance(plan, BoundPlan):
                 return plan.plan
             if plan.spellings <= fetched:

@@ -167,7 +167,8 @@ class Alder:
     async def _planned(self, parsed, store):
         collections = {name: store.collections[name] for name in parsed.tables}
         request = query_pb2.ExecuteRequest()
-        plan = await self._plans.plan(parsed, request, Tables(collections, store.states), {})
+        states = {name: store.states[one.collection_id] for name, one in collections.items()}
+        plan = await self._plans.plan(parsed, request, Tables(collections, states), {})
         if isinstance(plan, Missing):
             raise plan.error or AssertionError(f"the planner needs {plan}")
         return plan.plan

@@ -186,11 +186,15 @@ def _inner_query(sql: str) -> Query:
     return _query(sql)
 
 
+_ALONE: Final = "ALERT", "SINK", "SNAPSHOT"
+"""Statements about these can't be part of a transaction."""
+
+
 def _change(verb: str, reader: TokenReader) -> Query:
     reader.accept_all("OR", "REPLACE")
     while reader.accept("LOCAL", "TEMP", "TEMPORARY", "UNLOGGED"):
         pass
-    kinds = "TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX", "ALERT"
+    kinds = "TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX", *_ALONE
     what = "" if verb in ROW_VERBS else reader.accept(*kinds)
     if not what and reader.accept_all("MATERIALIZED", "VIEW"):
         what = "MATERIALIZED VIEW"
@@ -198,7 +202,7 @@ def _change(verb: str, reader: TokenReader) -> Query:
     if alters or verb == "TRUNCATE" or (what == "COLLECTION" and verb != "ALTER"):
         what = "TABLE"
     has_source = verb == "CREATE" and "://" in reader.sql
-    stands_alone = verb == "ERASE" or what == "ALERT" or (verb == "ALTER" and not alters)
+    stands_alone = verb == "ERASE" or what in _ALONE or (verb == "ALTER" and not alters)
     return replace(
         _query(reader.sql),
         change=f"{verb} {what}".strip(),

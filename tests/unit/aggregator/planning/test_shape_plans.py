@@ -69,7 +69,7 @@ class Asking:
             try:
                 known = await self.statements.statement(sql)
                 plan = await self.plans.plan(
-                    known, request, Tables({"c": COLLECTION}, {1: State({}, SCHEMA)}), {}
+                    known, request, Tables({"c": COLLECTION}, {"c": State({}, SCHEMA)}), {}
                 )
                 return plan.plan if isinstance(plan, BoundPlan) else repr(plan)
             except AlderError as error:
