@@ -8,6 +8,7 @@ import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, cast
 
@@ -15,6 +16,7 @@ import pyarrow as pa
 
 from aggregator import status
 from aggregator.acceleration import Accelerator
+from aggregator.alerts.destinations import Destinations
 from aggregator.alerts.runner import AlertRunner
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.alerts.worker import NodeAccess, Services
@@ -39,6 +41,7 @@ from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
 from aggregator.protection.running import Progress, Running, Stage
 from aggregator.proving import VerifyRouter
 from aggregator.quarantine import Quarantine
+from aggregator.sinks.sender import Sender
 from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
 from aggregator.statement_runner import StatementRunner
@@ -120,9 +123,7 @@ class Aggregator:
             Resources(self._queries, follower, directory, gate, self._settings, wall_clock_us)
         )
         webhooks = Webhooks(self._settings.webhook_hosts)
-        self._alerts = node and AlertRunner(
-            Services(node, follower, self._queries, self.subscriptions, self.execute, webhooks)
-        )
+        destinations = Destinations(self._settings.sink_topics, self._settings.export_to)
         # A node's own work has no user's credentials for the guarded catalog.
         own_catalog = node.catalog if node else catalog
         services = TransactionServices(
@@ -143,7 +144,15 @@ class Aggregator:
             self.subscriptions,
             webhooks,
             self._sessions,
+            destinations,
         )
+        self._alerts = None
+        if node:
+            own = Services(
+                node, follower, self._queries, self.subscriptions, self.execute, webhooks
+            )
+            new_sink = partial(Sender, own, server, self._settings.kafka_config_file)
+            self._alerts = AlertRunner(own, new_sink)
         self.prover = VerifyRouter(self._queries, directory)
         self._late_binder = LateBinder(replace(server, catalog=own_catalog))
         self._settler = node and Settler(replace(server, catalog=own_catalog))

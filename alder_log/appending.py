@@ -185,7 +185,7 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
             f"an append message has {len(data)} bytes, the limit is {settings.message_bytes_max}; "
             "send its records in several messages of one call"
         )
-    is_atomic = request.HasField("connector_state")
+    is_atomic = request.HasField("connector_state") and not request.HasField("commit")
     if is_atomic and not data:
         return [Payload(log_records.SCHEMA.empty_table(), 1)]
     if not data:

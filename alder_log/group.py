@@ -11,7 +11,7 @@ from alder_log.history import Bounds, History
 from alder_log.place import PlacedBlock
 from alder_log.producers import Producer, Producers, truncation_key
 from alder_log.runs import close_run
-from alder_log.topics import Partition
+from alder_log.topics import Partition, Topic
 
 _JOINED_BYTES_MAX: Final = 1 << 20
 
@@ -77,6 +77,15 @@ class Group:
     def add_truncation(self, topic_id: bytes, ends: Mapping[int, int]) -> None:
         """Records that the group's commit deletes all rows before these offsets."""
         self.producers[truncation_key(topic_id)] = Producer(self._now_us, ends=ends).encode()
+
+    def add_state(self, topic: Topic, key: bytes, state: bytes) -> None:
+        """Records that the group's commit is the next message of a connector."""
+        before = self._producer(key)
+        ends = {one.number: end for one, end in self.ends.items() if one.topic is topic}
+        after = before.advanced(1, 0, 0, self._now_us)._replace(
+            ends=ends or before.ends, state=state
+        )
+        self.producers[key] = after.encode()
 
     def blocks(self, timestamps: Callable[[int], int]) -> list[PlacedBlock]:
         """Returns the blocks to write for this group.

@@ -12,6 +12,7 @@ from alder.auth.access_list import AccessList
 from alder.catalog.identity import ServerIdentity
 from alder.states.health import State
 from alder.v1.common_pb2 import Problem
+from alder_common.cluster.work_states import is_sink
 from controller.alerts.edits import restarted
 from controller.changes import CatalogState, Change, PutAccess, PutIdentity
 
@@ -58,7 +59,11 @@ def problems(state: CatalogState) -> list[Problem]:
 
 def _held(state: CatalogState) -> Iterator[str]:
     if state.snapshot.identity.is_held and state.alerts:
-        yield "notifications of alerts wait"
+        yield (
+            "notifications of alerts wait"
+            if not any(map(is_sink, state.alerts.values()))
+            else "sinks and alerts send nothing"
+        )
     if state.snapshot.identity.is_held and _follows_database(state):
         yield "PostgreSQL sources are not read"
     if state.snapshot.access.message.is_held:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from alder.v1 import catalog_pb2
-from alder_common.cluster.work_states import ALERT_STATES, alert_state
+from alder_common.cluster.work_states import ALERT_STATES, alert_state, is_sink, sink_state
 from alder_common.telemetry import metrics
 from controller.changes import CatalogState
 
@@ -22,7 +22,12 @@ def catalog_samples(state: CatalogState) -> Iterator[metrics.Sample]:
             yield metrics.ERASURES.of(sum(not one.finished_us for one in collection.erasures), name)
             yield metrics.BACKUP_TIME.of(collection.backed_up_us / 1e6, name)
     yield from (metrics.ALERTS.of(0, label) for label in ALERT_STATES)
-    yield from (metrics.ALERTS.of(1, alert_state(one)) for one in state.alerts.values())
+    yield from (
+        metrics.ALERTS.of(1, alert_state(one)) for one in state.alerts.values() if not is_sink(one)
+    )
+    yield from (
+        metrics.SINKS.of(1, sink_state(one)) for one in state.alerts.values() if is_sink(one)
+    )
     yield metrics.NOTIFICATIONS.of(sum(len(one.pending) for one in state.alerts.values()))
     for job in state.jobs.values():
         yield metrics.JOBS.of(1, job.state.name.lower())

@@ -61,7 +61,7 @@ def key_columns(key: Sequence[str], names: Sequence[str]) -> list[int]:
         alike = [at for at, name in enumerate(names) if name.lower() == wanted.lower()]
         if len(alike) != 1:
             raise invalid(
-                f"the alert's key needs one column {wanted!r}, but its SELECT has {len(alike)}; "
+                f"the key needs one column {wanted!r}, but its SELECT has {len(alike)}; "
                 "name the columns with AS"
             )
         found += alike

@@ -23,22 +23,23 @@ from alder_common.syntax.nodes import Query
 ROW_BYTES_MAX: Final = 8 << 10
 
 
-async def checked_trees(queries: Queries, run: Run) -> list[Query]:
+async def checked_trees(queries: Queries, run: Run, kind: str = "alert") -> list[Query]:
     """The syntax trees of a query and of its views. Raises AlderError if no alert may run it."""
     await queries.authorize(run)
+    what = "an alert" if kind == "alert" else f"a {kind}"
     parsed = await queries.statement(run.sql)
     if parsed.parameters:
-        raise invalid("an alert can't have parameters; write their values into its query")
+        raise invalid(f"{what} can't have parameters; write their values into its query")
     views = (await queries.views(parsed.tables)).values()
     statements = [parsed, *[await queries.statement(view.version.sql) for view in views]]
     trees = [one.statement.node for one in statements]
     if any(tree.calls(one, {CURRENT_CLAIM, CURRENT_CLAIM_LIST}) for one in trees):
         raise invalid(
-            "an alert can't depend on the claims of a JWT, which are not stored; use views "
+            f"{what} can't depend on the claims of a JWT, which are not stored; use views "
             "without current_claim"
         )
     if any(map(security.is_volatile, trees)):
-        raise invalid("an alert would fire at random; remove random() and similar functions")
+        raise invalid(f"{what} would fire at random; remove random() and similar functions")
     return trees
 
 

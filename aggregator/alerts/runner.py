@@ -1,12 +1,14 @@
-"""Runs the alerts that the controller assigns to this process."""
+"""Runs the alerts and sinks that the controller assigns to this process."""
 
 import asyncio
 import logging
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
+from aggregator.alerts.notifier import Notifier
 from aggregator.alerts.worker import Services, Worker
 from alder.errors import AlderError
 from alder.v1.alert_pb2 import ClaimAlertsRequest
@@ -19,9 +21,11 @@ _PAUSE_S: Final = 0.05
 
 
 class AlertRunner:
-    """Starts and stops one worker for each assigned alert."""
+    """Starts and stops one worker for each assigned alert or sink."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Services, new_sink: Callable[[str, int], Worker]) -> None:
+        """``new_sink`` makes the worker for a name and a generation."""
+        self._new_sink = new_sink
         self._services = services
         self._id = secrets.token_hex(8)
         self._workers: dict[str, tuple[Worker, asyncio.Task[None]]] = {}
@@ -39,7 +43,7 @@ class AlertRunner:
                         while follower.snapshot.revision == revision:
                             await follower.changed()
         finally:
-            await self._assign({})
+            await self._assign({}, ())
 
     async def _claim(self) -> float:
         """Returns the time until the next claim; 0 if there are no alerts."""
@@ -51,10 +55,10 @@ class AlertRunner:
             # The catalog's follower logs an outage.
             logger.debug("can't claim alerts: %s", error)
             return _RETRY_S
-        await self._assign(response.generations)
+        await self._assign(response.generations, response.sinks)
         return response.renew_ms / 1_000
 
-    async def _assign(self, generations: Mapping[str, int]) -> None:
+    async def _assign(self, generations: Mapping[str, int], sinks: Container[str]) -> None:
         ended = [
             self._workers.pop(name)[1]
             for name, (worker, _) in list(self._workers.items())
@@ -64,6 +68,7 @@ class AlertRunner:
         while ended := [task for task in ended if task.cancel()]:
             await asyncio.wait(ended, timeout=_RETRY_S)
         for name in generations.keys() - self._workers.keys():
-            worker = Worker(self._services, name, generations[name])
-            running = keep_running("alert", worker.run_forever, of=name)
+            new = self._new_sink if name in sinks else partial(Notifier, self._services)
+            worker = new(name, generations[name])
+            running = keep_running(worker.kind, worker.run_forever, of=name)
             self._workers[name] = worker, asyncio.create_task(running)

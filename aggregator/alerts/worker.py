@@ -1,46 +1,36 @@
-"""Evaluates one alert, and delivers its notifications.
+"""What alerts and sinks share: a subscription with its publisher's privileges, and stored progress.
 
-One task stores transitions in the catalog, and another sends only what is stored there. So a repeat
-after any failure has the same id, and a receiver that is down does not stop the evaluation.
+The controller stores the progress by compare-and-swap. A worker that has lost a swap starts again.
 """
 
 import asyncio
 import logging
 import random
-import secrets
 import time
-from contextlib import aclosing, suppress
+from abc import ABC, abstractmethod
+from collections.abc import Coroutine
 from dataclasses import dataclass, field
-from typing import Final
+from typing import ClassVar, Final
 
-import numpy as np
-import pyarrow.compute as pc
-
-from aggregator.alerts import notifications, transitions
-from aggregator.alerts.causes import Execute, causes_of
-from aggregator.alerts.query import checked_trees, rows_of
-from aggregator.alerts.transitions import HASH, Hashes, Transition
+from aggregator.alerts.causes import Execute
+from aggregator.alerts.query import checked_trees
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.execution.model import Run
 from aggregator.execution.queries import Queries
 from aggregator.statement import views
 from aggregator.subscriptions.feed import TEMPORARY
-from aggregator.subscriptions.service import Batch, Subscriptions
-from alder.auth.access_list import PROMOTE_ADVICE
+from aggregator.subscriptions.service import Subscriptions
 from alder.auth.model import UNRESTRICTED, Identity, Publisher, Right
 from alder.common_errors import forbidden, invalid, unavailable
 from alder.errors import AlderError, Reason
-from alder.v1.alert_pb2 import Alert, AlertNotification, AlertState, UpdateAlertRequest
-from alder.v1.query_pb2 import ExecuteRequest, SubscribeRequest
+from alder.v1.alert_pb2 import Alert, UpdateAlertRequest
+from alder.v1.query_pb2 import ExecuteRequest
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import CatalogClient
 from alder_common.rpc.caller import CALLER, IDENTITY
 from alder_common.tasks.signal import Signal
 
 logger = logging.getLogger(__name__)
-PENDING_MAX: Final = 100
-PENDING_BYTES_MAX: Final = 128 << 10
-"""At these limits the evaluation pauses. The next notification then has the net change."""
 RETRY_S: Final = 0.5
 RETRY_S_MAX: Final = 60.0
 STALLED_S: Final = 120.0
@@ -74,8 +64,10 @@ class _Superseded(Exception):
     """The stored alert or its publisher's privileges have changed, so the worker starts again."""
 
 
-class Worker:
-    """Runs one generation of an alert."""
+class Worker(ABC):
+    """Runs one generation of an alert or a sink."""
+
+    kind: ClassVar[str]
 
     def __init__(self, services: Services, name: str, generation: int) -> None:
         self._services = services
@@ -89,15 +81,15 @@ class Worker:
 
     async def run_forever(self) -> None:
         """Runs until it is cancelled. It needs a task of its own, whose identity it sets."""
-        CALLER.set(f"alert {self._name}")
+        CALLER.set(f"{self.kind} {self._name}")
         while True:
             self._alert = Alert()
             try:
                 await self._update(UpdateAlertRequest())
                 IDENTITY.set(self._identity())
                 async with asyncio.TaskGroup() as tasks:
-                    tasks.create_task(self._evaluate_forever())
-                    tasks.create_task(self._deliver_forever())
+                    for task in self._tasks():
+                        tasks.create_task(task)
                     while self._identity() == IDENTITY.get():
                         await self._services.follower.changed()
                     raise _Superseded
@@ -122,17 +114,17 @@ class Worker:
         )
         if not (identity.user or identity.node):
             raise forbidden(
-                "the alert was created without authentication; publish it again with CREATE OR "
-                "REPLACE ALERT"
+                f"the {self.kind} was created without authentication; publish it again with "
+                f"CREATE OR REPLACE {self.kind.upper()}"
             )
         identity.require(Right.DEFINE, self._name)
         request = ExecuteRequest(time_zone=definition.time_zone)
-        run = Run("alert", request, definition.sql, time.monotonic() + CALL_TIMEOUT_S)
-        await checked_trees(queries, run)
+        run = Run(self.kind, request, definition.sql, time.monotonic() + CALL_TIMEOUT_S)
+        await checked_trees(queries, run, self.kind)
         # Erasures and SHOW ALERTS rely on `reads`, which a client of the catalog can forge.
         tables = (await queries.statement(definition.sql)).tables
         if set(views.reads(tables, self._services.follower.snapshot)) != set(definition.reads):
-            raise invalid("the alert's tables have changed; use CREATE OR REPLACE ALERT")
+            raise invalid(f"its tables have changed; use CREATE OR REPLACE {self.kind.upper()}")
 
     async def _evaluate_forever(self) -> None:
         while True:
@@ -142,134 +134,25 @@ class Worker:
                 message = f"the query had no result for {STALLED_S:g} s; see `alder status`"
                 await self._fail(unavailable(message))
             except AlderError as error:
-                if error.reason not in TEMPORARY or time.monotonic() - self._worked_s > STALLED_S:
+                if self._is_failure(error) or time.monotonic() - self._worked_s > STALLED_S:
                     await self._fail(error)
-            await _back_off(self._worked_s)
+            await back_off(self._worked_s)
 
+    def _is_failure(self, error: AlderError) -> bool:
+        """True if users should learn of an error at once."""
+        return error.reason not in TEMPORARY
+
+    def _tasks(self) -> list[Coroutine[None, None, None]]:
+        """What runs for one state of the stored alert."""
+        return [self._evaluate_forever()]
+
+    @abstractmethod
     async def _follow(self) -> None:
-        """Subscribes from the stored position, and stores each transition."""
-        await self._check()
-        alert, services = self._alert, self._services
-        definition, keys = alert.definition, np.frombuffer(alert.state.keys, HASH)
-        earlier = alert.state.position if alert.version else definition.position
-        request = SubscribeRequest(
-            sql=definition.sql, time_zone=definition.time_zone, position=alert.state.position
-        )
-        async with aclosing(services.subscriptions.batches(request, for_alert=True)) as batches:
-            while True:
-                await self._wait_for_space()
-                async with asyncio.timeout(STALLED_S):
-                    batch = await anext(batches)
-                if batch.snapshot:
-                    await self._check()  # A view may have been replaced.
-                if batch.snapshot or batch.rows.num_rows or self._alert.state.error:
-                    change = await self._transition(keys, batch)
-                    await self._record(change, earlier, batch)
-                    keys = change.keys
-                earlier, self._worked_s = batch.position, time.monotonic()
-                self.evaluated_us = time.time_ns() // 1_000
+        """Subscribes from the stored position, and handles each batch. Raises AlderError."""
 
-    async def _transition(self, keys: Hashes, batch: Batch) -> Transition:
-        definition, last = self._alert.definition, batch.rows.num_columns - 1
-        removed = pc.sum(pc.equal(batch.rows.column(last), "removed"), min_count=0).as_py()
-        kept = 0 if batch.snapshot else len(keys) - removed
-        transitions.check_size(kept + batch.rows.num_rows - removed)
-        rows = await rows_of(self._services.queries, definition, batch.rows.remove_column(last))
-        return transitions.transition(
-            keys, rows[:removed], rows[removed:],
-            is_snapshot=batch.snapshot, each_row=definition.each_row,
-        )  # fmt: skip
-
-    async def _record(self, change: Transition, earlier: str, batch: Batch) -> None:
-        """Stores a batch, unless resuming from the stored position gives the same result."""
-        keys, services = change.keys.astype(HASH).tobytes(), self._services
-        state = AlertState(position=batch.position, keys=keys, firing=change.firing)
-        if change or self._alert.state.error:
-            positions = earlier, batch.position
-            causes = await causes_of(
-                change,
-                self._alert.definition,
-                positions,
-                services.execute,
-                services.queries,
-                services.diff_slots,
-            )
-            notification = AlertNotification(
-                position=batch.position,
-                fired=notifications.stored(change.fired, causes),
-                resolved=notifications.stored(change.resolved, causes),
-            )
-            await self._store(state, notification)
-        elif batch.snapshot:
-            await self._store(state, None)
-
+    @abstractmethod
     async def _fail(self, error: AlderError) -> None:
-        before = self._alert.state
-        if error.message != before.error:
-            # The message stays out of the log and the notification, as it can quote a value.
-            logger.warning("the alert %s fails with %s; see SHOW ALERTS", self._name, error.reason)
-            # A position may be the cause, if it must be opaque since a change of privileges.
-            position = before.position if error.reason in TEMPORARY else ""
-            state = AlertState(
-                position=position, keys=before.keys, firing=before.firing, error=error.message
-            )
-            await self._store(
-                state, None if before.error else AlertNotification(error=error.reason)
-            )
-
-    async def _store(self, state: AlertState, notification: AlertNotification | None) -> None:
-        if notification is not None:
-            # Not derived from the position or sequence number, which repeat after a restore.
-            notification.id = f"msg_{secrets.token_hex(16)}"
-            notification.time_us, notification.firing = time.time_ns() // 1_000, state.firing
-        await self._update(UpdateAlertRequest(state=state, notification=notification))
-
-    async def _wait_for_space(self) -> None:
-        """Waits while too much is pending, and briefly while a backlog is being delivered."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(RETRY_S):
-                while len(self._alert.pending) > 1 and not self._alert.delivery_error:
-                    await self._updated.wait()
-        while (
-            len(self._alert.pending) >= PENDING_MAX
-            or sum(one.ByteSize() for one in self._alert.pending) >= PENDING_BYTES_MAX
-        ):
-            await self._updated.wait()
-            self._worked_s = time.monotonic()
-
-    async def _deliver_forever(self) -> None:
-        while True:
-            while not self._alert.pending:
-                await self._updated.wait()
-            begun_s = time.monotonic()
-            while self._alert.pending and not await self._deliver(self._alert.pending[0]):
-                await _back_off(begun_s)
-                await self._update(UpdateAlertRequest())  # Its rows may have been erased.
-
-    async def _deliver(self, notification: AlertNotification) -> bool:
-        """Makes one attempt, and stores its outcome."""
-        alert, problem = self._alert, ""
-        try:
-            if self._services.follower.snapshot.identity.is_held:
-                raise unavailable(f"a restored server calls no webhook; {PROMOTE_ADVICE}")
-            if not notification.error:  # A failure has no data, and may be a lost privilege.
-                await self._check_privileges()
-            body = await asyncio.to_thread(notifications.body_of, self._name, notification)
-            url = alert.definition.webhook
-            await self._services.webhooks.send(url, alert.secret, notification.id, body)
-        except AlderError as error:
-            problem = error.message
-            if problem != alert.delivery_error:
-                logger.warning("a notification of the alert %s has to wait: %s", self._name, error)
-        await self._update(UpdateAlertRequest(sent=notification.id, delivery_error=problem))
-        return not problem
-
-    async def _check_privileges(self) -> None:
-        try:
-            await self._check()
-        except AlderError as error:
-            if error.reason is Reason.FORBIDDEN:
-                raise
+        """Stores why it does not work."""
 
     async def _update(self, request: UpdateAlertRequest) -> None:
         """Calls the controller until it responds. Raises _Superseded."""
@@ -282,7 +165,9 @@ class Worker:
                 except AlderError as error:
                     if error.reason is Reason.CONFLICT:
                         raise _Superseded from None
-                    logger.warning("the alert %s waits for the catalog: %s", self._name, error)
+                    logger.warning(
+                        "the %s %s waits for the catalog: %s", self.kind, self._name, error
+                    )
                     await asyncio.sleep(RETRY_S)
             # If another process has stored a transition, the keys in this one are out of date.
             if self._alert.name and alert.version != request.version + request.HasField("state"):
@@ -291,7 +176,7 @@ class Worker:
             self._updated.notify()
 
 
-async def _back_off(since_s: float) -> None:
+async def back_off(since_s: float) -> None:
     """Waits for about half the time that the failure has lasted."""
     pause_s = min(RETRY_S + (time.monotonic() - since_s) / 2, RETRY_S_MAX)
     await asyncio.sleep(pause_s * random.uniform(0.75, 1))

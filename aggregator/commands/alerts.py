@@ -59,16 +59,19 @@ class CreateAlert:
 
 @dataclass(frozen=True, slots=True)
 class DropAlert:
-    """Drops an alert with its pending notifications."""
+    """Drops a sink, or an alert with its pending notifications."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [("name", "VARCHAR")]
     if_exists: bool
     name: str
+    is_sink: bool = False
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the dropped name."""
-        request = alert_pb2.DropAlertRequest(name=self.name, if_exists=self.if_exists)
+        request = alert_pb2.DropAlertRequest(
+            name=self.name, if_exists=self.if_exists, is_sink=self.is_sink
+        )
         await server.catalog.drop_alert(request, server.queries.left_s(run))
         return Answer.of_rows(self.result, [(self.name,)])
 
@@ -87,7 +90,7 @@ class ShowAlerts:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row per alert."""
-        return Answer.of_rows(self.result, map(self._row, await _listed(run, server)))
+        return Answer.of_rows(self.result, map(self._row, await listed(run, server)))
 
     def _row(self, alert: alert_pb2.Alert) -> Sequence[object]:
         if not alert.HasField("definition"):
@@ -116,7 +119,7 @@ class ShowAlertHistory:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row per notification, oldest first."""
-        alerts = [await named(run, server, self.name)] if self.name else await _listed(run, server)
+        alerts = [await named(run, server, self.name)] if self.name else await listed(run, server)
         rows = (
             (
                 alert.name, one.sequence, one.time_us, type_of(one), one.fired.count,
@@ -169,7 +172,7 @@ def key_clause(reader: TokenReader) -> tuple[str, ...] | None:
 
 async def named(run: Run, server: Server, name: str) -> alert_pb2.Alert:
     """Looks up an alert. Raises AlderError(UNKNOWN_COLLECTION, FORBIDDEN)."""
-    alert = next((one for one in await _listed(run, server) if one.name == name), None)
+    alert = next((one for one in await listed(run, server) if one.name == name), None)
     if alert is None:
         raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no alert {name!r}; see SHOW ALERTS")
     if not alert.HasField("definition"):
@@ -177,9 +180,11 @@ async def named(run: Run, server: Server, name: str) -> alert_pb2.Alert:
     return alert
 
 
-async def _listed(run: Run, server: Server) -> Sequence[alert_pb2.Alert]:
+async def listed(run: Run, server: Server, of_sinks: bool = False) -> list[alert_pb2.Alert]:
+    """The alerts, or the sinks, that the caller may see."""
     request = alert_pb2.ListAlertsRequest()
-    return (await server.catalog.list_alerts(request, server.queries.left_s(run))).alerts
+    response = await server.catalog.list_alerts(request, server.queries.left_s(run))
+    return [one for one in response.alerts if one.is_sink == of_sinks]
 
 
 def _key_of(definition: alert_pb2.AlertDefinition) -> list[str] | None:

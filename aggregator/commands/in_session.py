@@ -11,6 +11,7 @@ from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.parts import Parts
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.saved_queries import CreateQuery
+from aggregator.commands.sinks import CreateSink, PauseSink
 from aggregator.commands.snapshots import CreateSnapshot, DropSnapshot
 from aggregator.commands.views import AlterView, CreateView, RetainTotals
 from aggregator.commands.writes.add_columns import AddColumns
@@ -45,7 +46,9 @@ _CHANGES: Final = (Insert, Update, Delete, CreateCollection, Rename, *_EDITS)
 _IRREVERSIBLE: Final[dict[type, str]] = {
     Erase: "ERASE",
     CreateAlert: "CREATE ALERT",
-    DropAlert: "DROP ALERT",
+    DropAlert: "DROP ALERT or DROP SINK",
+    CreateSink: "CREATE SINK",
+    PauseSink: "ALTER SINK",
     CreateSnapshot: "CREATE SNAPSHOT",
     DropSnapshot: "DROP SNAPSHOT",
     SetReplicas: "SET REPLICAS",

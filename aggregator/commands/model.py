@@ -9,6 +9,7 @@ from weakref import WeakValueDictionary
 import pyarrow as pa
 
 from aggregator.acceleration import Accelerator
+from aggregator.alerts.destinations import Destinations
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.execution.model import Answered, Run
 from aggregator.execution.queries import Queries
@@ -52,6 +53,7 @@ class Server:
     subscriptions: Subscriptions
     webhooks: Webhooks
     sessions: Sessions
+    destinations: Destinations
     write_turns: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """By name, the lock of the statements that read and write the collection."""
 

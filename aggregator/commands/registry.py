@@ -16,6 +16,7 @@ from aggregator.commands import (
     replicas,
     running,
     saved_queries,
+    sinks,
     snapshots,
     views,
 )
@@ -48,6 +49,7 @@ _PARSERS: Final[Sequence[Parse]] = (
     delete.parse,
     erase.parse,
     snapshots.parse,
+    sinks.parse,
     create.parse,
     add_columns.parse,
     rename.parse,
@@ -88,6 +90,7 @@ def command_of(sql: str) -> Command | None:
             | views.CreateView()
             | saved_queries.CreateQuery()
             | alerts.CreateAlert()
+            | sinks.CreateSink()
             | alert_replay.ReplayAlert()
             | insert.Insert()
             | update.Update()

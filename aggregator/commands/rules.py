@@ -13,6 +13,7 @@ from aggregator.commands.parts import Parts
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
 from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
+from aggregator.commands.sinks import CreateSink, PauseSink, ShowSinks
 from aggregator.commands.snapshots import CreateSnapshot, DropSnapshot, ShowSnapshots
 from aggregator.commands.views import (
     AlterView,
@@ -64,13 +65,18 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return []  # Only operators see the queries of other users.
         case Explain() | Diff() | Execute() | ReplayAlert() | Parts():
             return []  # The query that these run is checked instead.
-        case ShowAlerts() | ShowAlertHistory():
+        case ShowAlerts() | ShowAlertHistory() | ShowSinks():
             return []  # The controller lists only what the caller may see.
         case ShowSnapshots() | DropSnapshot():
             return []  # These depend on the parts of a snapshot.
         case CreateSnapshot(tables=tables):
             return [(Right.DEFINE, name) for name in tables]  # And on all that these read.
-        case CreateAlert(name=name) | DropAlert(name=name):
+        case (
+            CreateAlert(name=name)
+            | DropAlert(name=name)
+            | CreateSink(name=name)
+            | PauseSink(name=name)
+        ):
             return [(Right.DEFINE, name)]
         case Describe(name=name):
             return [(Right.QUERY, name)]

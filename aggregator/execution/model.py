@@ -71,6 +71,8 @@ class AggregatorSettings:
     transaction_idle_s: float = 600.0
     export_to: str | None = None
     webhook_hosts: str | None = None
+    sink_topics: str | None = None
+    kafka_config_file: str | None = None
     index_rules: Mapping[str, object] | None = None
 
 

@@ -98,6 +98,7 @@ class CollectionSettings:
     - ``has_changed_indexes``: ``indexes`` was changed in place. The server sets it.
     - ``kept_rows``: set by the server while a view keeps totals of the collection.
     - ``pins``: its cuts in named snapshots. The server sets them.
+    - ``holds``: for each sink that reads it, a cut that its history must still reach.
 
     The following settings need a collection with a key:
 
@@ -126,6 +127,7 @@ class CollectionSettings:
     has_changed_indexes: bool = False
     kept_rows: KeptRows | None = None
     pins: tuple[Pin, ...] = ()
+    holds: tuple[Pin, ...] = ()
 
     @property
     def periods(self) -> Periods:
@@ -171,6 +173,7 @@ class CollectionSettings:
             if message.HasField("kept_rows")
             else None,
             pins=tuple(map(Pin.from_proto, message.pins)),
+            holds=tuple(map(Pin.from_proto, message.holds)),
         )
 
     def to_proto(self) -> catalog_pb2.CollectionSettings:
@@ -185,6 +188,7 @@ class CollectionSettings:
             retention=self.retention.to_proto(),
             kept_rows=self.kept_rows and self.kept_rows.to_proto(),
             pins=[pin.to_proto() for pin in self.pins],
+            holds=[hold.to_proto() for hold in self.holds],
         )
 
 

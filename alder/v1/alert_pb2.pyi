@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class AlertDefinition(_message.Message):
-    __slots__ = ("sql", "time_zone", "key", "each_row", "webhook", "reads", "publisher", "position")
+    __slots__ = ("sql", "time_zone", "key", "each_row", "webhook", "reads", "publisher", "position", "sink")
     SQL_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,7 @@ class AlertDefinition(_message.Message):
     READS_FIELD_NUMBER: _ClassVar[int]
     PUBLISHER_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
+    SINK_FIELD_NUMBER: _ClassVar[int]
     sql: str
     time_zone: str
     key: _containers.RepeatedScalarFieldContainer[str]
@@ -25,19 +26,50 @@ class AlertDefinition(_message.Message):
     reads: _containers.RepeatedScalarFieldContainer[str]
     publisher: _access_pb2.Publisher
     position: str
-    def __init__(self, sql: _Optional[str] = ..., time_zone: _Optional[str] = ..., key: _Optional[_Iterable[str]] = ..., each_row: _Optional[bool] = ..., webhook: _Optional[str] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ..., position: _Optional[str] = ...) -> None: ...
+    sink: SinkDefinition
+    def __init__(self, sql: _Optional[str] = ..., time_zone: _Optional[str] = ..., key: _Optional[_Iterable[str]] = ..., each_row: _Optional[bool] = ..., webhook: _Optional[str] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ..., position: _Optional[str] = ..., sink: _Optional[_Union[SinkDefinition, _Mapping]] = ...) -> None: ...
+
+class SinkDefinition(_message.Message):
+    __slots__ = ("target", "every_us", "without_snapshot")
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    EVERY_US_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    target: str
+    every_us: int
+    without_snapshot: bool
+    def __init__(self, target: _Optional[str] = ..., every_us: _Optional[int] = ..., without_snapshot: _Optional[bool] = ...) -> None: ...
+
+class SinkMark(_message.Message):
+    __slots__ = ("sink", "sequence", "position", "rows", "collections")
+    SINK_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
+    sink: bytes
+    sequence: int
+    position: str
+    rows: int
+    collections: bytes
+    def __init__(self, sink: _Optional[bytes] = ..., sequence: _Optional[int] = ..., position: _Optional[str] = ..., rows: _Optional[int] = ..., collections: _Optional[bytes] = ...) -> None: ...
 
 class AlertState(_message.Message):
-    __slots__ = ("position", "keys", "firing", "error")
+    __slots__ = ("position", "keys", "firing", "error", "mark", "current_us", "is_target_down")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     FIRING_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    MARK_FIELD_NUMBER: _ClassVar[int]
+    CURRENT_US_FIELD_NUMBER: _ClassVar[int]
+    IS_TARGET_DOWN_FIELD_NUMBER: _ClassVar[int]
     position: str
     keys: bytes
     firing: int
     error: str
-    def __init__(self, position: _Optional[str] = ..., keys: _Optional[bytes] = ..., firing: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+    mark: SinkMark
+    current_us: int
+    is_target_down: bool
+    def __init__(self, position: _Optional[str] = ..., keys: _Optional[bytes] = ..., firing: _Optional[int] = ..., error: _Optional[str] = ..., mark: _Optional[_Union[SinkMark, _Mapping]] = ..., current_us: _Optional[int] = ..., is_target_down: _Optional[bool] = ...) -> None: ...
 
 class AlertChanges(_message.Message):
     __slots__ = ("count", "ids", "rows", "offsets")
@@ -88,7 +120,7 @@ class AlertNotification(_message.Message):
     def __init__(self, id: _Optional[str] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., position: _Optional[str] = ..., firing: _Optional[int] = ..., fired: _Optional[_Union[AlertChanges, _Mapping]] = ..., resolved: _Optional[_Union[AlertChanges, _Mapping]] = ..., error: _Optional[str] = ..., delivered_us: _Optional[int] = ...) -> None: ...
 
 class Alert(_message.Message):
-    __slots__ = ("name", "definition", "secret", "generation", "version", "state", "sequence", "pending", "history", "delivery_error", "has_read", "evaluated_us")
+    __slots__ = ("name", "definition", "secret", "generation", "version", "state", "sequence", "pending", "history", "delivery_error", "has_read", "evaluated_us", "is_paused", "is_sink")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
@@ -101,6 +133,8 @@ class Alert(_message.Message):
     DELIVERY_ERROR_FIELD_NUMBER: _ClassVar[int]
     HAS_READ_FIELD_NUMBER: _ClassVar[int]
     EVALUATED_US_FIELD_NUMBER: _ClassVar[int]
+    IS_PAUSED_FIELD_NUMBER: _ClassVar[int]
+    IS_SINK_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: AlertDefinition
     secret: bytes
@@ -113,17 +147,21 @@ class Alert(_message.Message):
     delivery_error: str
     has_read: _containers.RepeatedScalarFieldContainer[str]
     evaluated_us: int
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[AlertDefinition, _Mapping]] = ..., secret: _Optional[bytes] = ..., generation: _Optional[int] = ..., version: _Optional[int] = ..., state: _Optional[_Union[AlertState, _Mapping]] = ..., sequence: _Optional[int] = ..., pending: _Optional[_Iterable[_Union[AlertNotification, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[AlertNotification, _Mapping]]] = ..., delivery_error: _Optional[str] = ..., has_read: _Optional[_Iterable[str]] = ..., evaluated_us: _Optional[int] = ...) -> None: ...
+    is_paused: bool
+    is_sink: bool
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[AlertDefinition, _Mapping]] = ..., secret: _Optional[bytes] = ..., generation: _Optional[int] = ..., version: _Optional[int] = ..., state: _Optional[_Union[AlertState, _Mapping]] = ..., sequence: _Optional[int] = ..., pending: _Optional[_Iterable[_Union[AlertNotification, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[AlertNotification, _Mapping]]] = ..., delivery_error: _Optional[str] = ..., has_read: _Optional[_Iterable[str]] = ..., evaluated_us: _Optional[int] = ..., is_paused: _Optional[bool] = ..., is_sink: _Optional[bool] = ...) -> None: ...
 
 class CreateAlertRequest(_message.Message):
-    __slots__ = ("name", "definition", "or_replace")
+    __slots__ = ("name", "definition", "or_replace", "pause")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     OR_REPLACE_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_FIELD_NUMBER: _ClassVar[int]
     name: str
     definition: AlertDefinition
     or_replace: bool
-    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[AlertDefinition, _Mapping]] = ..., or_replace: _Optional[bool] = ...) -> None: ...
+    pause: bool
+    def __init__(self, name: _Optional[str] = ..., definition: _Optional[_Union[AlertDefinition, _Mapping]] = ..., or_replace: _Optional[bool] = ..., pause: _Optional[bool] = ...) -> None: ...
 
 class CreateAlertResponse(_message.Message):
     __slots__ = ("secret",)
@@ -132,12 +170,14 @@ class CreateAlertResponse(_message.Message):
     def __init__(self, secret: _Optional[bytes] = ...) -> None: ...
 
 class DropAlertRequest(_message.Message):
-    __slots__ = ("name", "if_exists")
+    __slots__ = ("name", "if_exists", "is_sink")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IF_EXISTS_FIELD_NUMBER: _ClassVar[int]
+    IS_SINK_FIELD_NUMBER: _ClassVar[int]
     name: str
     if_exists: bool
-    def __init__(self, name: _Optional[str] = ..., if_exists: _Optional[bool] = ...) -> None: ...
+    is_sink: bool
+    def __init__(self, name: _Optional[str] = ..., if_exists: _Optional[bool] = ..., is_sink: _Optional[bool] = ...) -> None: ...
 
 class DropAlertResponse(_message.Message):
     __slots__ = ()
@@ -169,7 +209,7 @@ class ClaimAlertsRequest(_message.Message):
     def __init__(self, worker: _Optional[str] = ..., evaluated_us: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class ClaimAlertsResponse(_message.Message):
-    __slots__ = ("generations", "renew_ms")
+    __slots__ = ("generations", "renew_ms", "sinks")
     class GenerationsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -179,9 +219,11 @@ class ClaimAlertsResponse(_message.Message):
         def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     GENERATIONS_FIELD_NUMBER: _ClassVar[int]
     RENEW_MS_FIELD_NUMBER: _ClassVar[int]
+    SINKS_FIELD_NUMBER: _ClassVar[int]
     generations: _containers.ScalarMap[str, int]
     renew_ms: int
-    def __init__(self, generations: _Optional[_Mapping[str, int]] = ..., renew_ms: _Optional[int] = ...) -> None: ...
+    sinks: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, generations: _Optional[_Mapping[str, int]] = ..., renew_ms: _Optional[int] = ..., sinks: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class UpdateAlertRequest(_message.Message):
     __slots__ = ("name", "generation", "version", "state", "notification", "sent", "delivery_error")

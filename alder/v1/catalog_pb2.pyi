@@ -288,7 +288,7 @@ class IndexSetting(_message.Message):
     def __init__(self, path: _Optional[str] = ..., kind: _Optional[str] = ...) -> None: ...
 
 class CollectionSettings(_message.Message):
-    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone", "index_name", "retention", "has_changed_indexes", "kept_rows", "pins")
+    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone", "index_name", "retention", "has_changed_indexes", "kept_rows", "pins", "holds")
     CLUSTER_BY_PATHS_FIELD_NUMBER: _ClassVar[int]
     RETAIN_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_US_FIELD_NUMBER: _ClassVar[int]
@@ -306,6 +306,7 @@ class CollectionSettings(_message.Message):
     HAS_CHANGED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     KEPT_ROWS_FIELD_NUMBER: _ClassVar[int]
     PINS_FIELD_NUMBER: _ClassVar[int]
+    HOLDS_FIELD_NUMBER: _ClassVar[int]
     cluster_by_paths: _containers.RepeatedScalarFieldContainer[str]
     retain_us: int
     history_us: int
@@ -323,7 +324,8 @@ class CollectionSettings(_message.Message):
     has_changed_indexes: bool
     kept_rows: KeptRows
     pins: _containers.RepeatedCompositeFieldContainer[Pin]
-    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ..., index_name: _Optional[str] = ..., retention: _Optional[_Union[RetentionState, _Mapping]] = ..., has_changed_indexes: _Optional[bool] = ..., kept_rows: _Optional[_Union[KeptRows, _Mapping]] = ..., pins: _Optional[_Iterable[_Union[Pin, _Mapping]]] = ...) -> None: ...
+    holds: _containers.RepeatedCompositeFieldContainer[Pin]
+    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ..., index_name: _Optional[str] = ..., retention: _Optional[_Union[RetentionState, _Mapping]] = ..., has_changed_indexes: _Optional[bool] = ..., kept_rows: _Optional[_Union[KeptRows, _Mapping]] = ..., pins: _Optional[_Iterable[_Union[Pin, _Mapping]]] = ..., holds: _Optional[_Iterable[_Union[Pin, _Mapping]]] = ...) -> None: ...
 
 class Pin(_message.Message):
     __slots__ = ("snapshot", "created_us", "at", "oldest_us", "clock_us", "retain_us", "columns")

@@ -80,7 +80,9 @@ class Brokers:
         """
         return await asyncio.get_running_loop().run_in_executor(self._threads, ask, *arguments)
 
-    def consumer(self, url: TopicUrl, queue_bytes_max: int, fetch_wait_ms: int = 0) -> Consumer:
+    def consumer(
+        self, url: TopicUrl, queue_bytes_max: int, fetch_wait_ms: int = 0, group: str = ""
+    ) -> Consumer:
         """Creates an unassigned consumer that prefetches about ``queue_bytes_max`` bytes.
 
         ``fetch_wait_ms`` overrides how long a broker waits for new records before it returns an
@@ -103,7 +105,7 @@ class Brokers:
         login = login_of(self._config_file, url.brokers)
         properties = _properties(url, login, owned)
         # The library needs the name of a group, and aborts the process if that is empty.
-        properties["group.id"] = properties.get("group.id") or "alder"
+        properties["group.id"] = group or properties.get("group.id") or "alder"
         if fetch_wait_ms:
             properties["fetch.wait.max.ms"] = fetch_wait_ms
         return self._client(Consumer, url, login, properties)
@@ -259,7 +261,8 @@ class Brokers:
             client = kind(settings, logger=logger, error_cb=self._last_errors[url.brokers].record)
         except KafkaException as error:
             raise _refused(url, login, error) from error
-        if "oauth_cb" in settings:
+        # Destroying a producer waits for brokers that are down, which no event loop may do.
+        if "oauth_cb" in settings or "transactional.id" in settings:
             destroy_when_unused(client)
         return client
 

@@ -210,6 +210,7 @@ REVISION: Final = Metric("alder_catalog_revision", "Grows with each change of th
 SHARDS: Final = Metric("alder_catalog_shards", "Shards of a collection.", "collection")
 JOBS: Final = Metric("alder_catalog_jobs", "Jobs that the catalog lists.", "state")
 ALERTS: Final = Metric("alder_alerts", "Alerts, by their state in SHOW ALERTS.", "state")
+SINKS: Final = Metric("alder_sinks", "Sinks, by their state in SHOW SINKS.", "state")
 NOTIFICATIONS: Final = Metric(
     "alder_alert_pending_notifications", "Notifications that have not been delivered."
 )

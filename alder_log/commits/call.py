@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from alder.auth.model import Right
-from alder.common_errors import invalid, over_limit, unavailable, unsupported
+from alder.common_errors import conflict, invalid, over_limit, unavailable, unsupported
 from alder.conversion.log_records import request_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
@@ -27,9 +27,10 @@ from alder_log.commits.conditions import Conditions, has_conditions, log_ends
 from alder_log.commits.edits import awaiting_edits, intent_entry
 from alder_log.commits.keys import INTENT
 from alder_log.commits.staging import StagedRecords, may_delete_own_rows
-from alder_log.commits.writer import CommitWriter, topic_gone, unstored
+from alder_log.commits.writer import CommitWriter, ConnectorState, topic_gone, unstored
 from alder_log.parts import LogParts
 from alder_log.place import Refusal
+from alder_log.producers import connector_key
 from alder_log.topics import Partition, Topic
 
 logger = logging.getLogger(__name__)
@@ -58,6 +59,7 @@ class CommitCall:
     may_be_stored: bool = False
     _parts: dict[str, _TopicPart] = field(default_factory=dict)
     _announced: list[Topic] = field(default_factory=list)
+    _connector: ConnectorState | None = None
 
     async def run(
         self, first: log_pb2.AppendRequest, others: AsyncIterator[log_pb2.AppendRequest]
@@ -67,6 +69,7 @@ class CommitCall:
         try:
             part, batches = first.commit, payloads(first, self.log.settings)
             is_plain = not (part.has_read or part.truncates or part.edits or has_conditions(part))
+            is_plain = is_plain and not first.HasField("connector_state")
             if part.last and is_plain and len(batches) == 1 and not may_delete_own_rows(first):
                 return await self._join_group(first, batches[0])
             return await self._stage_and_commit(first, batches, others)
@@ -170,6 +173,9 @@ class CommitCall:
             conditions = Conditions(topic, self.log.reads)
             part = self._parts[request.topic] = _TopicPart(request.topic, topic, conditions)
         self._check_name(part.name, part.topic)
+        if request.HasField("connector_state"):
+            key = connector_key(topic.spec.key, request.producer)
+            self._connector = ConnectorState(topic, key, request.sequence, request.connector_state)
         part.has_read |= message.has_read
         if message.truncates:
             part.truncated_before = log_ends(message)
@@ -210,7 +216,8 @@ class CommitCall:
             )
 
     def _topic_of(self, request: log_pb2.AppendRequest) -> Topic:
-        if request.producer or request.HasField("connector_state"):
+        has_state = request.HasField("connector_state")
+        if (request.producer or has_state) and not (has_state and request.commit.last):
             raise invalid("the messages of a commit can't have a producer")
         topic = self.log.topics.get(request.topic)
         if request.topic_id and request.topic_id != str(topic.spec.topic_id):
@@ -332,6 +339,9 @@ class CommitCall:
             # The log may have records of a failed write that the conditions have not seen.
             if log.disk.failure or generation != log.writes.generation:
                 raise unavailable("a write of the log has failed during the commit; try again")
+            own = self._connector
+            if own and own.sequence != log.writes.producers.get(own.key).next_sequence:
+                raise conflict("another process has written for this sink; resuming from there")
             for part in parts:
                 self._check_name(part.name, part.topic)
                 if part.topic in records.topic_counts or part.topic.awaits_edits:
@@ -348,6 +358,7 @@ class CommitCall:
             {p.topic: p.truncated_before for p in parts if p.truncated_before is not None},
             intent or {},
             is_recorded=count > 1 or intent is not None or any(part.has_read for part in parts),
+            connector=self._connector,
         )
         # The caller's deadline may pass while the writes go on.
         self.may_be_stored = True

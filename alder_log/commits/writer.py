@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import cast
+from typing import NamedTuple, cast
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
@@ -21,6 +21,15 @@ from alder_log.writing import Writes, count_written
 
 Exclusively = Callable[[Callable[[], Awaitable[None]]], Awaitable[None]]
 """Runs a change under the log's write lock."""
+
+
+class ConnectorState(NamedTuple):
+    """The state that a commit stores for a connector, as its message number ``sequence``."""
+
+    topic: Topic
+    key: bytes
+    sequence: int
+    state: bytes
 
 
 @dataclass(eq=False, repr=False)
@@ -42,6 +51,7 @@ class CommitWriter:
     entries: dict[bytes, bytes | None]
     """What the deciding write stores beside the blocks."""
     is_recorded: bool
+    connector: ConnectorState | None = None
     may_be_stored: bool = False
     first_us: int = 0
     end_us: int = 0
@@ -155,6 +165,8 @@ class CommitWriter:
                 for partition in topic.partitions
             }
             group.add_truncation(topic.spec.key, deleted)
+        if connector := self.connector:
+            group.add_state(connector.topic, connector.key, connector.state)
         group.entries |= self.entries
         if self._marker:
             group.entries[timed_key(UNFINISHED, self.first_us)] = None

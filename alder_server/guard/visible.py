@@ -11,7 +11,7 @@ from alder.catalog.definitions import unpinned
 from alder.catalog.model import PRIVATE
 from alder.catalog.sources import Source
 from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, query_pb2
-from alder_common.cluster.work_states import ALERT_PART, ERASURE_PART
+from alder_common.cluster.work_states import ALERT_PART, ERASURE_PART, SINK_PART
 from alder_server.index_rules import daily_index_hints
 
 
@@ -108,8 +108,8 @@ def _hide_logins(message: catalog_pb2.Collection, caller: Identity) -> None:
 
 
 def _sees_problem(problem: common_pb2.Problem, caller: Identity) -> bool:
-    if problem.part.startswith(ALERT_PART):
-        return caller.sees(problem.part.removeprefix(ALERT_PART))
+    if problem.part.startswith((ALERT_PART, SINK_PART)):
+        return caller.sees(problem.part.partition(" ")[2])
     if problem.part.startswith(ERASURE_PART) or not problem.collection:
         return caller.may(Right.OPERATE, problem.collection or ALL)
     return caller.sees(problem.collection)

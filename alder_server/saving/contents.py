@@ -46,7 +46,9 @@ def catalog_point(state: CatalogState, topic_ids: Set[str]) -> RestorePoint:
         name: replace(node, live=False, address="") for name, node in state.snapshot.nodes.items()
     }
     alerts = {
-        name: Alert(name=name, definition=one.definition, secret=one.secret)
+        name: Alert(
+            name=name, definition=one.definition, secret=one.secret, is_paused=one.is_paused
+        )
         for name, one in state.alerts.items()
     }
     snapshot = replace(state.snapshot, revision=0, assignment=0, collections={}, nodes=nodes)

@@ -15,6 +15,7 @@ from typing import Final
 from alder.errors import AlderError
 from alder.v1 import alert_pb2, common_pb2
 from alder_common.cluster.rendezvous import owner
+from alder_common.cluster.work_states import is_sink
 from alder_common.rpc.caller import IDENTITY
 from controller.alerts import edits, health
 from controller.catalog import Catalog
@@ -65,11 +66,13 @@ class AlertRequests:
         """Creates or replaces an alert. No other response for users has its secret."""
         self._catalog.check_open()
         secret, caller = secrets.token_bytes(_SECRET_BYTES), IDENTITY.get()
+        now_us = time.time_ns() // 1_000
         state = await self._catalog.change(
-            lambda now: edits.created(now, request, secret, self._settings, caller)
+            lambda now: edits.created(now, request, secret, self._settings, caller, now_us)
         )
         self._active_s[request.name] = self._monotonic_s()
-        return alert_pb2.CreateAlertResponse(secret=state.alerts[request.name].secret)
+        alert = state.alerts[request.name]
+        return alert_pb2.CreateAlertResponse(secret=b"" if is_sink(alert) else alert.secret)
 
     async def drop_alert(
         self, request: alert_pb2.DropAlertRequest, timeout_s: float | None = None
@@ -115,8 +118,9 @@ class AlertRequests:
             generations={
                 name: alert.generation
                 for name, alert in alerts.items()
-                if owner(name, self._worker_leases) == request.worker
+                if owner(name, self._worker_leases) == request.worker and not alert.is_paused
             },
+            sinks=[name for name, alert in alerts.items() if is_sink(alert)],
             renew_ms=round(self._settings.lease_s * 1000 / 3) if alerts else 0,
         )
 
@@ -158,4 +162,11 @@ def _progress(updates: Sequence[_Update], state: CatalogState) -> Sequence[Chang
             alerts[name] = edits.updated(alerts.get(name), one.request, state.snapshot, now_us)
         except AlderError as error:
             one.error = error
-    return [PutAlertProgress(one) for name, one in alerts.items() if one != state.alerts[name]]
+    changes = list[Change]()
+    for number, (name, alert) in enumerate(alerts.items()):
+        if alert != state.alerts[name]:
+            # Several sinks may hold one collection, and a hold is known by its time.
+            moved = edits.moved_holds(alert, state.snapshot, now_us + number)
+            state = state.applied(moved) if moved else state
+            changes += PutAlertProgress(alert), *moved
+    return changes

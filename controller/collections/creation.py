@@ -83,6 +83,7 @@ def created(
             has_changed_indexes=False,
             kept_rows=None,
             pins=(),
+            holds=(),
         ),
         sources=requests.sources(
             request.source_urls, topic.topic_id, topic.partitions, request.within

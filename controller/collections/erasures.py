@@ -74,6 +74,7 @@ def begun(
             for view in snapshot.definitions.values()
             if view.totals and view.totals.source == collection.name
         ),
+        *(f"the target of the sink {hold.snapshot}" for hold in collection.settings.holds),
         *erasure.remaining,
     )
     erasure = replace(erasure, number=number, remaining=remaining, snapshots=tuple(reached))

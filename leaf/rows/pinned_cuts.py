@@ -1,7 +1,8 @@
 """The cuts of named snapshots, whose rows a shard keeps beyond its history.
 
 A replica may learn of a snapshot after it has removed rows of that cut. So it stores which
-snapshots it has accepted in time, and refuses to answer for the others.
+snapshots it has accepted in time, and refuses to answer for the others. The same goes for the
+holds of sinks, which also keep all later cuts.
 """
 
 import struct
@@ -12,7 +13,7 @@ import numpy as np
 from alder.catalog.pins import Pin
 from alder_common.records.clock_records import NOTHING_EXPIRED
 from leaf.rows.retention import LogTime
-from leaf.rows.row_ids import RowIds, Streams, cut_ends
+from leaf.rows.row_ids import RowIds, Streams, cut_ends, places_of
 
 
 def accepted(
@@ -24,6 +25,14 @@ def accepted(
         for pin in pins
         if pin.created_us in earlier or log_time.missing(cut_ends(streams, pin.at)) is None
     )
+
+
+def held_places(holds: Sequence[Pin], streams: Streams) -> tuple[int, ...] | None:
+    """The value of :attr:`LogTime.held` for the accepted holds of sinks."""
+    if not holds:
+        return None
+    ends = np.minimum.reduce([cut_ends(streams, hold.at) for hold in holds])
+    return tuple(places_of(ends).tolist())
 
 
 def pin_at(pins: Sequence[Pin], streams: Streams, ends: RowIds) -> Pin | None:

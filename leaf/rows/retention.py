@@ -17,6 +17,7 @@ A row that is invisible at every permitted cut can't affect any result, so it ca
 time.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -61,7 +62,8 @@ class LogTime:
     order. ``marks`` are the clock records, and ``clock_stream`` is the index of their partition.
 
     ``retain_us`` and ``history_us`` are the current periods, with 0 for no limit. ``has_keys``:
-    rows may have replaced each other.
+    rows may have replaced each other. ``held``: if sinks read the shard, the places in the source
+    partitions to which its history reaches back in any case.
     """
 
     retain_us: int = 0
@@ -72,6 +74,7 @@ class LogTime:
     marks: ClockMarks = field(default_factory=ClockMarks)
     clock_stream: int = 0
     ordinal_bits: int = 0
+    held: tuple[int, ...] | None = None
 
     @classmethod
     def of(cls, settings: CollectionSettings, streams: Sequence[Sequence[StepStart]]) -> LogTime:
@@ -146,7 +149,12 @@ class LogTime:
     def with_marks(self, stream: int, marks: ClockMarks) -> LogTime:
         """Replaces the clock records, and drops those that no permitted cut needs."""
         later = replace(self, marks=marks, clock_stream=stream)
-        return replace(later, marks=marks.without_first(max(0, later._old_marks() - 1)))
+        count = later._old_marks()
+        if self.held is not None:
+            count = min(
+                count, bisect_left(marks.offsets, self._held_in(stream) >> self.ordinal_bits)
+            )
+        return replace(later, marks=marks.without_first(max(0, count - 1)))
 
     def late(self, times_us: Integers, steps: Integers) -> Mask:
         """Returns a mask of the rows that were already past the retention period on arrival.
@@ -171,7 +179,12 @@ class LogTime:
             if old_marks:
                 place = max(place, (self.marks.offsets[old_marks - 1] + 1) << self.ordinal_bits)
             places[self.clock_stream] = place
+        if self.held is not None:
+            places = [min(place, self._held_in(stream)) for stream, place in enumerate(places)]
         return _ends(places)
+
+    def _held_in(self, stream: int) -> int:
+        return self.held[stream] if self.held and stream < len(self.held) else 0
 
     def step_floors(self) -> list[int]:
         """For each source partition, the position up to which its rows are beyond the history."""

@@ -7,7 +7,7 @@ and never see a partly applied push. A failed commit leaves the view unchanged.
 """
 
 import time
-from collections.abc import Callable, Generator, Iterable, Sequence, Set
+from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -16,7 +16,6 @@ from typing import Final, cast
 import pyarrow as pa
 
 from alder.catalog.model import CollectionSettings
-from alder.catalog.pins import Pin
 from alder.catalog.positions import PositionVector
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.erasures import ERASURES_PARTITION, RecordSet
@@ -160,7 +159,8 @@ class Shard:
         runs = cast("Sequence[StoredRun]", recovered.tombstones.archive.runs)
         for stored in (*recovered.segments, *runs):
             segments.watch(stored, stored.number)
-        self._follow_pins(self._collection.pins, recovered.pin_times_us)
+        self._pin_times_us = recovered.pin_times_us
+        self._follow_pins(self._collection)
 
     @property
     def view(self) -> ShardView:
@@ -285,21 +285,26 @@ class Shard:
         """
         with self._replica.lock:
             self._writer.write_all()  # No write may be deferred once rows can be removed.
-            self._follow_pins(collection.pins, {pin.created_us for pin in self.view.pins})
+            self._follow_pins(collection)
             log_time = self.view.log_time.with_settings(collection)
             log_time = replace(log_time, has_keys=self.keyed and log_time.removes_rows)
             folds = replace(self.view.folds, kept=collection.kept_rows)
             self._replica.view = replace(self.view, log_time=log_time, folds=folds)
             self._collection = self.compaction.collection = self.sealing.collection = collection
 
-    def _follow_pins(self, pins: Sequence[Pin], stored: Set[int]) -> None:
-        kept = pinned_cuts.accepted(pins, stored, self.view.streams, self.view.log_time)
-        if (times_us := {pin.created_us for pin in kept}) != stored:
+    def _follow_pins(self, collection: CollectionSettings) -> None:
+        view = self.view
+        pins, holds = (
+            pinned_cuts.accepted(some, self._pin_times_us, view.streams, view.log_time)
+            for some in (collection.pins, collection.holds)
+        )
+        if (times_us := frozenset(pin.created_us for pin in (*pins, *holds))) != self._pin_times_us:
             batch = self.store.batch()
             batch.put(keyspace.META, keyspace.PINS_KEY, pinned_cuts.encode_times(times_us))
             self._replica.commit(batch)
-        if kept != self.view.pins:
-            self._replica.view = replace(self.view, pins=kept)
+            self._pin_times_us = times_us
+        log_time = replace(view.log_time, held=pinned_cuts.held_places(holds, view.streams))
+        self._replica.view = replace(view, pins=pins, log_time=log_time)
 
     def sync(self) -> None:
         """Makes all applied pushes durable, including those that only advanced a position.

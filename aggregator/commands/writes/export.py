@@ -6,7 +6,7 @@ import re
 import tempfile
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
@@ -34,6 +34,7 @@ _GROUP_ROWS: Final = 1 << 17
 _GROUP_BYTES: Final = 32 << 20
 """Wide rows get smaller row groups, because a whole group is in memory while it is written."""
 _RETRIES: Final = 3
+_ONE_REQUEST_BYTES_MAX: Final = 256 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,14 +63,15 @@ class Export:
         check_distinct(source.rows.column_names)
         cancelled = threading.Event()
         try:
-            await asyncio.to_thread(_write, source.rows, root, name, cancelled)
+            await asyncio.to_thread(write_parquet, source.rows, root, name, cancelled)
         finally:
             cancelled.set()
         row = source.rows.num_rows, position or None, root + name
         return replace(source, rows=Answer.of_rows(self.result, [row]).rows)
 
 
-def _write(rows: pa.Table, root: str, name: str, cancelled: threading.Event) -> None:
+def write_parquet(rows: pa.Table, root: str, name: str, cancelled: threading.Event) -> None:
+    """Writes a whole file, or none. Blocks. Raises AlderError, with ALREADY_EXISTS if it exists."""
     from pyarrow import parquet  # Most aggregators never export, so they need not load this.
 
     url = root + name
@@ -78,7 +80,7 @@ def _write(rows: pa.Table, root: str, name: str, cancelled: threading.Event) -> 
         raise forbidden(f"a link makes {url} lead out of {root}; remove it, or choose another name")
     row_bytes = max(size_bytes_of(rows) // max(rows.num_rows, 1), 1)
     group_rows = min(_GROUP_ROWS, _GROUP_BYTES // row_bytes + 1)
-    rows = with_json_types(rows)
+    rows = with_json_types(rows).replace_schema_metadata(rows.schema.metadata)
     try:
         with (
             _new_file(Path(url)) if is_local else _new_object(url) as sink,
@@ -100,17 +102,25 @@ def _write(rows: pa.Table, root: str, name: str, cancelled: threading.Event) -> 
 @contextmanager
 def _new_file(path: Path) -> Iterator[Any]:
     """A file that gets its name only when it is complete, and never replaces another."""
-    path.parent.mkdir(parents=True, exist_ok=True)
+    with suppress(FileExistsError):  # The next call then says that it is not a directory.
+        path.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".export-", dir=path.parent) as scratch:
         with Path(scratch, "incomplete").open("wb") as file:
             yield file
             file.flush()
             os.fsync(file.fileno())
         os.link(file.name, path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)
 
 
 @contextmanager
 def _new_object(url: str) -> Iterator[Any]:
+    from obstore.exceptions import AlreadyExistsError
+
     from alder_common.s3 import access as s3
 
     bucket, _, key = url.removeprefix("s3://").partition("/")
@@ -122,9 +132,12 @@ def _new_object(url: str) -> Iterator[Any]:
             try:
                 store.head(key)
             except FileNotFoundError:
-                store.put(key, Path(file.name))
-            else:
-                raise FileExistsError(url)
+                # Only a file that is sent in one request can be refused atomically.
+                is_small = file.tell() <= _ONE_REQUEST_BYTES_MAX
+                with suppress(AlreadyExistsError):
+                    store.put(key, Path(file.name), mode="create" if is_small else "overwrite")
+                    return
+            raise FileExistsError(url)
 
 
 def parse(sql: str, first: Sequence[Token]) -> Export | None:

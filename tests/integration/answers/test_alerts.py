@@ -11,7 +11,7 @@ from listening_server import listening
 from waiting import eventually
 from webhook_receiver import receiving, rows, shown
 
-from aggregator.alerts import transitions, worker
+from aggregator.alerts import notifier, transitions, worker
 from aggregator.service import AggregatorSettings
 from aggregator.subscriptions import feeds
 from alder.client import Error
@@ -104,7 +104,7 @@ def test_silence_fires_by_the_clock(db, hooks):
 
 
 def test_transitions_wait_for_a_receiver_up_to_a_limit(db, hooks, monkeypatch):
-    monkeypatch.setattr(worker, "PENDING_MAX", 2)
+    monkeypatch.setattr(notifier, "PENDING_MAX", 2)
     hooks.respond = lambda: 503
     inbox = hooks.create(db, "a", "AS SELECT v FROM t")
     reaches(db, pending=1, delivery_error="the webhook responded with status 503")
@@ -260,6 +260,6 @@ def test_status_reports_an_alert_that_notifies_nobody(db, hooks, monkeypatch):
     reports("failed")
     db.execute("DROP ALERT a")
     monkeypatch.setattr(health, "START_S_MAX", 0)
-    monkeypatch.setattr(worker.Worker, "_follow", lambda _: asyncio.Event().wait())
+    monkeypatch.setattr(notifier.Notifier, "_follow", lambda _: asyncio.Event().wait())
     hooks.create(db, "a", "AS SELECT v FROM t")
     reports("stuck")

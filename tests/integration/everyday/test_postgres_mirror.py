@@ -157,7 +157,7 @@ def test_new_partitions_need_no_copy_unless_they_bring_rows(t):
 def test_a_dropped_column_keeps_the_copy_its_history_and_its_snapshots(t):
     follow(t, "(id int PRIMARY KEY, note text, extra jsonb, v int)")
     t.write("""INSERT INTO @ VALUES (1, 'a', '{"x": 1}', 1)""")
-    t.check()
+    t.check("id, note")
     [(*_, position)] = t.db.execute(f"CREATE SNAPSHOT before OF {t.name}").fetchall()
     at_snapshot = t.db.execute(f"FROM {t.name} AS OF SNAPSHOT before").fetchall()
     t.write(

@@ -4,12 +4,14 @@ import json
 import random
 import re
 import shlex
+from contextlib import closing
 from pathlib import Path
 
 import local_spark
 import pytest
 from deployment import standalone
 from kafka_cluster import Record
+from sink_models import TopicReader
 from waiting import eventually
 
 pytestmark = pytest.mark.long
@@ -98,9 +100,12 @@ def test_the_view_equals_the_batch_result_of_spark(kafka, tmp_path, removed):
             return connection.execute(sql).fetchall()
 
     create, add, ingest = steps("bash")
-    view, compare, *_ = steps("sql")
+    view, compare, *later = steps("sql")
     result, log = tmp_path / "batch-result.parquet", tmp_path / "spark.log"
     server = standalone(tmp_path, {}, 2)
+    daily = kafka.new_topic(cleanup_policy="compact")
+    with (tmp_path / "serve.toml").open("a") as file:
+        file.write(f'\n[aggregator]\nsink_topics = "{kafka.url(daily)}"\n')
     server.start()
     try:
         with local_spark.start_script(BATCH_LAYER, archive, log=log) as job:
@@ -125,5 +130,16 @@ def test_the_view_equals_the_batch_result_of_spark(kafka, tmp_path, removed):
         assert rows(
             "SELECT count(DISTINCT country), max(country) FROM visits WHERE dt IS NOT NULL"
         ) == [(2, "New Zealand")]
+        for statement in "".join(later).split(";\n")[:-1]:
+            rows(statement.replace("kafka://broker1:9092/daily", kafka.url(daily)))
+        assert not rows(compare)
+        reported = rows("FROM visits_by_day ORDER BY ALL")
+        stream([event(13_001)])
+        eventually(lambda: rows("DIFF (FROM visits_by_day) FROM SNAPSHOT march"), "the late event")
+        assert rows("FROM visits_by_day ORDER BY ALL AS OF SNAPSHOT march") == reported
+        assert rows("SELECT count(*) FROM visits") == [(0,)]
+        current = [(str(day), *rest) for day, *rest in rows("FROM visits_by_day ORDER BY ALL")]
+        with closing(TopicReader(kafka, daily, 1)) as reader:
+            eventually(lambda: reader.latest(("day", "page", "n")) == current, "the topic")
     finally:
         server.stop()
