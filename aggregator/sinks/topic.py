@@ -4,11 +4,13 @@ The transaction also commits an offset of a consumer group, whose metadata is th
 producer aborts the open transaction of an earlier one, and keeps that from committing any other.
 """
 
+import asyncio
 import base64
 import threading
 import zlib
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing, suppress
+from concurrent.futures import Future
+from contextlib import closing
 from functools import cache
 from itertools import chain, repeat
 from typing import Final
@@ -52,7 +54,7 @@ class TopicTarget:
 
     async def open(self) -> SinkMark | None:
         """Fences earlier producers, and then reads the mark. Brokers forget it if it stays idle."""
-        return await self._call(self._open)
+        return await self._call(self._open, 6 * _TIMEOUT_S)
 
     async def write(self, changes: Changes, mark: SinkMark) -> None:
         """With a key, sends rows and tombstones. Without one, sends a log of changes."""
@@ -72,21 +74,32 @@ class TopicTarget:
             reset = [orjson.dumps({CHANGE: RESET, BATCH: mark.sequence})] * changes.replaces
             values = await as_json(self._queries, rows)
             records = zip(repeat(None), chain(reset, _bytes(values)), repeat(0))
-        await self._call(lambda: self._commit(records, mark))
+        await self._call(lambda: self._produce(records))
+        await self._call(lambda: self._commit(mark), 3 * _TIMEOUT_S)
 
     def close(self) -> None:
         """Makes a write abort its transaction."""
         self._closed.set()
 
-    async def _call[T](self, work: Callable[[], T]) -> T:
-        def translated() -> T:
-            try:
-                return work()
-            except KafkaException as error:
-                raise self._brokers.failure(self._url, error.args[0], "Write") from error
+    async def _call[T](self, work: Callable[[], T], limit_s: float | None = None) -> T:
+        """Uses a thread that nothing waits for, because the library can outstay its timeouts."""
+        outcome = Future[T]()
 
+        def run() -> None:
+            outcome.set_running_or_notify_cancel()
+            try:
+                outcome.set_result(work())
+            except KafkaException as error:
+                outcome.set_exception(self._brokers.failure(self._url, error.args[0], "Write"))
+            except Exception as error:  # noqa: BLE001 - the caller gets it
+                outcome.set_exception(error)
+
+        waited = asyncio.wrap_future(outcome)
+        threading.Thread(target=run, name="alder-sink", daemon=True).start()
         try:
-            return await self._brokers.in_thread(translated)
+            return await asyncio.wait_for(waited, limit_s)
+        except TimeoutError:
+            raise unavailable(f"the brokers of {self._url.topic} don't respond") from None
         except AlderError as error:
             message = error.message.replace("can't be read", "can't be written")
             raise AlderError(error.reason, message) from error
@@ -104,7 +117,6 @@ class TopicTarget:
             {
                 "transactional.id": self._name,
                 "transaction.timeout.ms": _TRANSACTION_S * 1_000,
-                "message.timeout.ms": int(3 * _TIMEOUT_S * 1_000),
                 "partitioner": "murmur2_random",  # As in Java's clients.
             },
         )
@@ -118,25 +130,35 @@ class TopicTarget:
             return None
         return SinkMark.FromString(zlib.decompress(base64.b85decode(stored.metadata)))
 
-    def _commit(self, records: Iterable[_Record], mark: SinkMark) -> None:
+    def _produce(self, records: Iterable[_Record]) -> None:
+        """After an error, the transaction stays open until the next producer aborts it."""
         producer, topic = self._producer, self._url.topic
         producer.begin_transaction()
-        try:
-            for key, value, partition in records:
-                if self._closed.is_set():
-                    raise unavailable("the sink was stopped")
-                try:
-                    producer.produce(topic, value, key, partition, headers=[_HEADER])
-                except BufferError:
-                    producer.flush()
-                    producer.produce(topic, value, key, partition, headers=[_HEADER])
-            text = base64.b85encode(zlib.compress(mark.SerializeToString())).decode()
-            offset = TopicPartition(topic, 0, 0, text)
-            producer.send_offsets_to_transaction([offset], self._group, 3 * _TIMEOUT_S)
-            producer.commit_transaction(6 * _TIMEOUT_S)
-        except KafkaException, AlderError:
-            with suppress(KafkaException):  # Otherwise the next producer aborts it.
+        for key, value, partition in records:
+            if self._closed.is_set():
                 producer.abort_transaction(_TIMEOUT_S)
+                raise unavailable("the sink was stopped")
+            try:
+                producer.produce(topic, value, key, partition, headers=[_HEADER])
+            except BufferError:
+                self._flush()
+                producer.produce(topic, value, key, partition, headers=[_HEADER])
+        self._flush()
+
+    def _flush(self) -> None:
+        while waiting := len(self._producer):
+            if self._producer.flush(_TIMEOUT_S) >= waiting:
+                raise unavailable(f"the brokers of {self._url.topic} don't respond")
+
+    def _commit(self, mark: SinkMark) -> None:
+        text = base64.b85encode(zlib.compress(mark.SerializeToString())).decode()
+        offset = TopicPartition(self._url.topic, 0, 0, text)
+        try:
+            self._producer.send_offsets_to_transaction([offset], self._group, _TIMEOUT_S)
+            self._producer.commit_transaction(_TIMEOUT_S)
+        except KafkaException as error:
+            if error.args[0].txn_requires_abort():
+                self._producer.abort_transaction(_TIMEOUT_S)
             raise
 
     def _stored_keys(self) -> pa.Array:
