@@ -9,7 +9,6 @@ import base64
 import threading
 import zlib
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future
 from contextlib import closing
 from functools import cache
 from itertools import chain, repeat
@@ -26,6 +25,7 @@ from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError
 from alder.v1.alert_pb2 import AlertDefinition, SinkMark
 from alder_common.kafka.brokers import Brokers
+from alder_common.tasks.daemon_threads import DaemonThreads
 
 _TIMEOUT_S: Final = 10.0
 _TRANSACTION_S: Final = 300
@@ -34,6 +34,8 @@ _AT_ONCE: Final = 10_000
 _HEADER: Final = ("alder-sink", b"")
 """Only the keys of such records are deleted when a result is replaced."""
 _ANY_PARTITION: Final = -1
+_THREADS: Final = DaemonThreads(256, "alder-sink")
+"""Nothing waits for these, because the library can outstay its timeouts when a broker fails."""
 _Record = tuple[bytes | None, bytes | None, int]
 """A key, a value and a partition."""
 
@@ -82,22 +84,14 @@ class TopicTarget:
         self._closed.set()
 
     async def _call[T](self, work: Callable[[], T], limit_s: float | None = None) -> T:
-        """Uses a thread that nothing waits for, because the library can outstay its timeouts."""
-        outcome = Future[T]()
-
-        def run() -> None:
-            outcome.set_running_or_notify_cancel()
+        def translated() -> T:
             try:
-                outcome.set_result(work())
+                return work()
             except KafkaException as error:
-                outcome.set_exception(self._brokers.failure(self._url, error.args[0], "Write"))
-            except Exception as error:  # noqa: BLE001 - the caller gets it
-                outcome.set_exception(error)
+                raise self._brokers.failure(self._url, error.args[0], "Write") from error
 
-        waited = asyncio.wrap_future(outcome)
-        threading.Thread(target=run, name="alder-sink", daemon=True).start()
         try:
-            return await asyncio.wait_for(waited, limit_s)
+            return await asyncio.wait_for(asyncio.wrap_future(_THREADS.submit(translated)), limit_s)
         except TimeoutError:
             raise unavailable(f"the brokers of {self._url.topic} don't respond") from None
         except AlderError as error:

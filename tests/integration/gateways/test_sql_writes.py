@@ -534,6 +534,26 @@ def test_export_to_a_bucket(tmp_path, s3_server, monkeypatch):
     assert parquet.read_table(io.BytesIO(data))[0].to_pylist() == list(range(300_000))
 
 
+def test_a_sink_to_a_bucket_resumes_from_its_last_file(tmp_path, s3_server, monkeypatch):
+    for name, value in s3_server.environment.items():
+        monkeypatch.setenv(name, value)
+    bucket = Bucket(s3_server)
+    store, settings = S3Store(bucket.name), exporting(bucket.url("out"))
+    for n in 1, 2:
+        with listening(tmp_path, settings=settings) as running, running.connect() as connection:
+            connection.execute("CREATE TABLE IF NOT EXISTS t (n BIGINT)")
+            connection.execute(f"INSERT INTO t VALUES ({n})")
+            connection.execute("CREATE OR REPLACE SINK s INTO 'feed/' AS SELECT n FROM t")
+
+            def sent():
+                paths = sorted(one["path"] for one in store.list("out/feed").collect())
+                files = (parquet.read_table(io.BytesIO(store.get(one).bytes())) for one in paths)
+                return [tuple(row.values()) for file in files for row in file.to_pylist()]
+
+            expected = [(1, "added", 1), (2, "added", 2)][:n]
+            eventually(lambda: sent() == expected, "the file")  # noqa: B023
+
+
 @pytest.mark.quick
 def test_deleted_rows_stay_in_the_history(ask):
     [(_, before)] = ask("CREATE TABLE t WITH (partitions = 1) AS SELECT range AS n FROM range(3)")

@@ -9,6 +9,7 @@ import trustme
 from click.testing import CliRunner
 from deployment import standalone
 from listening_server import listening
+from sink_models import state_of
 from waiting import eventually
 from webhook_receiver import Inbox, receiving, rows, shown
 
@@ -205,3 +206,41 @@ def test_a_receiver_needs_a_trusted_certificate_and_must_respond(tmp_path, monke
         monkeypatch.setattr(webhooks, "TIMEOUT_S", 0.05)
         with pytest.raises(AlderError, match="did not respond"):
             send(receiver.url, receiver)
+
+
+def test_a_sink_needs_its_privileges_for_as_long_as_it_runs(server):
+    admin = server.admin
+    admin.execute("CREATE TABLE sunk_in AS SELECT 1 AS n")
+    admin.execute("CREATE TABLE sunk_out (n BIGINT)")
+    create = "CREATE SINK feed INTO sunk_out AS FROM sunk_in"
+    with login(server, "sam", define="feed") as sam, login(server, "eve", query="feed") as eve:
+        for right, name in ("append", "sunk_out"), ("query", "sunk_in"), ("define", "sunk_in"):
+            with pytest.raises(Error, match=right):
+                sam.execute(create)
+            admin.access.grant("sam", [right], on=name)
+        eventually(lambda: sam.execute(create), "the sink", Error)
+        eventually(lambda: admin.execute("SELECT n FROM sunk_out").fetchall() == [(1,)], "the row")
+        assert eve.execute("SHOW SINKS").fetchall() == [("feed", *[None] * 11)]
+        for sql in "ALTER SINK feed PAUSE", "DROP SINK feed", "CREATE SNAPSHOT s OF sunk_in":
+            with pytest.raises(Error, match="define"):
+                eve.execute(sql)
+        admin.access.revoke("sam", ["query"], on="sunk_in")
+        eventually(lambda: state_of(admin, "feed")["state"] == "failed", "the failure")
+        admin.execute("INSERT INTO sunk_in VALUES (2)")
+        assert admin.execute("SELECT n FROM sunk_out").fetchall() == [(1,)]
+        sam.execute("DROP SINK feed")
+
+
+def test_a_snapshot_shows_no_more_than_a_user_may_see(server):
+    admin = server.admin
+    admin.execute("CREATE TABLE pinned AS SELECT 'pat' AS owner, 1 AS n")
+    admin.execute("CREATE VIEW pinned_own AS SELECT n FROM pinned WHERE owner = current_user")
+    admin.execute("CREATE SNAPSHOT closed OF pinned_own")
+    with login(server, "pat", query="pinned_own") as pat, login(server, "nob", query="x") as nob:
+        with pytest.raises(Error, match="needs the query privilege"):
+            pat.execute("FROM pinned_own AS OF SNAPSHOT closed")
+        assert [row[2:] for row in pat.execute("SHOW SNAPSHOTS")] == [([], ["pinned_own@1"], "")]
+        with pytest.raises(Error, match="define"):
+            pat.execute("DROP SNAPSHOT closed")
+        assert nob.execute("SHOW SNAPSHOTS").fetchall() == []
+    admin.execute("DROP SNAPSHOT closed")

@@ -14,6 +14,8 @@ from lifecycle_model import MINUTE, Model, Replica, Row, content
 from shard_model import merge_now, seal_now
 
 from alder.catalog.model import CollectionSettings
+from alder.catalog.pins import Pin
+from alder.catalog.positions import PositionVector
 from alder.catalog.retention import RetentionState, clock_interval_us, clock_lead_us
 from alder.conversion.arrow_ipc import from_bytes
 from alder_common.records.clock_records import NOTHING_EXPIRED, ClockRecord
@@ -137,6 +139,52 @@ def test_every_accepted_cut_gives_the_rows_of_the_model(tmp_path, seed):
                     assert rows in (None, log.answer(cut)), (round_number, cut)
     assert refused >= 5
     for replica in replicas:
+        replica.shard.close()
+
+
+def pin_of(log, number):
+    at = PositionVector({("log", stream): end for stream, end in enumerate(log.end)})
+    return Pin(f"p{number}", number, at, max(tick.oldest_us for tick in log.ticks.values()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_pinned_and_held_cuts_outlast_the_history_unless_they_are_learned_late(tmp_path, seed):
+    chance = random.Random(seed)
+    log = new_log(10 * MINUTE, MINUTE, keyed=seed % 2 == 1)
+    log.tick()
+    timely, late, refilled = (TickingReplica(tmp_path / name, log, chance) for name in "abc")
+    pinned, held = [], []
+    for number in range(1, 90):
+        for _ in range(chance.choice([0, 3, 9])):
+            age_us, deletes = chance.choice([0, 3, 9, 30]) * MINUTE, chance.random() < 0.1
+            key = f"k{chance.randrange(40)}"
+            log.add(chance.randrange(2), log.now_us - age_us, key, deletes and log.keyed)
+        log.now_us += MINUTE
+        log.tick()
+        if number in (15, 22, 50):
+            log.kept = replace(log.kept, pins=(*log.kept.pins, pin_of(log, number)))
+            pinned.append(log.end)
+        if number in (60, 70):
+            log.kept, held = replace(log.kept, holds=(pin_of(log, 99),)), []
+        held += [log.end] * bool(log.kept.holds)
+        timely.shard.change_settings(log.kept)
+        timely.step()
+        for replica in timely, late:
+            replica.catch_up()
+            replica.remove_all_that_can_go()
+        for cut in pinned + held[::5]:
+            assert timely.ask(cut) == log.answer(cut), (number, cut)
+    for replica in timely, late, refilled:
+        replica.shard.close()
+        replica.shard = replica.opened()
+        while replica.positions != list(log.end):
+            replica.step()
+        replica.remove_all_that_can_go()
+        for cut in pinned + held[:9]:
+            assert replica.ask(cut) == (None if replica is late else log.answer(cut))
+    assert late.shard.view.rows_stored < timely.shard.view.rows_stored < sum(log.end) - 150
+    for replica in timely, late, refilled:
         replica.shard.close()
 
 
