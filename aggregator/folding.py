@@ -14,7 +14,7 @@ from typing import Final
 
 from aggregator.commands import totals
 from aggregator.commands.model import Server
-from aggregator.commands.writes import columns
+from aggregator.commands.writes import columns, documents
 from aggregator.commands.writes.appending import Records, log_messages
 from aggregator.commands.writes.insert import converted, declared_types
 from aggregator.execution.log_snapshot import LogSnapshot
@@ -108,7 +108,13 @@ class Folder:
             return False
         if len(record := fold.encode()) > DOCUMENT_BYTES_MAX // 2:
             raise over_limit(f"{len(fold.repeats):,} recent records repeat folded keys")
-        stored = [await self._groups(run, view, fold) for view in views]
+        stored = []
+        for view in views:
+            try:
+                stored.append(await self._groups(run, view, fold))
+            except AlderError as error:
+                message = f"replace or drop the view {view.name}: {error.message}"
+                raise AlderError(error.reason, message) from error
         if server.follower.snapshot.collection_of_id(source.collection_id, name) is None:
             raise conflict(f"{name} was rebuilt during the fold")
         messages = _messages(source, record, stored, moment.time_us)
@@ -139,7 +145,7 @@ class Folder:
             types = (columns.plain_type(columns.sql_type(field)) for field in rows.schema)
             await self._declare(run, collection, dict(zip(names, types, strict=True)))
         rows = await converted(run, server, rows, names, [columns.Target()] * len(names))
-        records = Records.of_rows(collection, rows)
+        records = Records.of_rows(collection, documents.with_nan_as_text(rows))
         await records.check(replace(run, prepared=None), server, collection)
         return _NewGroups(collection, records)
 

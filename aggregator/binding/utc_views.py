@@ -26,7 +26,7 @@ from alder_common.syntax.nodes import Call, Expression, Node, Query, TypeName
 from alder_common.syntax.printing import to_sql
 
 REFUSAL: Final = (
-    "a view that hides data from you, or keeps totals, computes with time zones, so you can read "
+    "a view that keeps totals, or hides data from you, computes with time zones, so you can read "
     "it only in UTC; run RESET TimeZone, or ask its publisher to use plain timestamps in it"
 )
 ZONED_FUNCTIONS: Final = frozenset(

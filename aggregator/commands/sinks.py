@@ -18,7 +18,7 @@ from aggregator.execution.model import Run
 from aggregator.statement import privileges, views
 from aggregator.statement.reader_values import with_explicit_user
 from alder.auth.model import Right
-from alder.catalog.model import Collection
+from alder.catalog.model import DEBEZIUM_DELETED, Collection
 from alder.catalog.periods import parse_period, period_text
 from alder.catalog.positions import vectors_text
 from alder.common_errors import invalid
@@ -32,7 +32,6 @@ _CREATE_FORM: Final = (
     "CREATE [OR REPLACE] SINK NAME INTO {'kafka://HOST:PORT/TOPIC' | 'FOLDER/' | COLLECTION} "
     "[KEY (COLUMNS)] [EVERY 'PERIOD'] [WITHOUT SNAPSHOT] AS SELECT ..."
 )
-_ADDED_COLUMNS: Final = ("_change", "_batch", ROW_KEY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +75,7 @@ class CreateSink:
         if run.lent_by:
             raise privileges.needs_own_privileges("a sink", run.lent_by)
         names = (await queries.columns(replace(run))).names
-        check_distinct([*names, *_ADDED_COLUMNS])
+        check_columns(names)
         key_columns(self.key, names)
         prepared = await queries.prepare(replace(run, snapshot=LogSnapshot(), incremental=True))
         cut = prepared.at.followed_positions()
@@ -110,6 +109,15 @@ class CreateSink:
             created = await server.catalog.create_collection(request, server.queries.left_s(run))
             await wait_for_revision(server, run, created.revision)
         check_collection(await server.queries.collection(name), bool(self.key))
+
+
+def check_columns(names: Sequence[str]) -> None:
+    """Raises AlderError if a result has two columns of one name, or one that targets interpret."""
+    check_distinct(names)
+    if taken := {"_change", "_batch", ROW_KEY, DEBEZIUM_DELETED} & {one.lower() for one in names}:
+        raise invalid(
+            f"a sink gives the column {min(taken)} a meaning of its own; rename it with AS"
+        )
 
 
 def check_collection(collection: Collection, has_key: bool) -> None:

@@ -132,7 +132,10 @@ class CreateSnapshot:
         for name in (*names, *versions):
             privileges.require(who, Right.DEFINE, name, catalog)
         if not names or any(collection.is_private for collection in found):
-            raise invalid("a snapshot needs a collection, and can't have temporary tables")
+            raise invalid(
+                "a snapshot needs a collection on which you have the define privilege, and can't "
+                "have temporary tables"
+            )
         return names, dict(sorted(versions.items()))
 
 
@@ -164,6 +167,7 @@ class DropSnapshot:
         """Returns its name; no row if IF EXISTS finds none."""
         parts = _Parts.of(server.follower.snapshot, self.name)
         if parts.rows(self.name, run.rights):
+            await self._check_unread(run.rights, server)
             await _drop(run, server, self.name, parts)
             return Answer.of_rows(self.result, [(self.name,)])
         if self.if_exists:
@@ -171,6 +175,21 @@ class DropSnapshot:
         raise AlderError(
             Reason.UNKNOWN_COLLECTION, f"there is no snapshot {self.name}; see SHOW SNAPSHOTS"
         )
+
+    async def _check_unread(self, who: Identity, server: Server) -> None:
+        """Looks at the newest versions of views and saved queries, and those in other snapshots."""
+        for view in server.follower.snapshot.definitions.values():
+            pinned = (number for name, number in view.snapshots.items() if name != self.name)
+            for number in {view.newest.number, *pinned}:
+                sql = view.versions[number - 1].sql
+                tables = (
+                    (await server.queries.statement(sql)).tables if self.name in sql.lower() else ()
+                )
+                if any(TableName.decode(table).snapshot == self.name for table in tables):
+                    reader = (
+                        f"{view.name}@{number}" if who.sees(view.name) else "another user's view"
+                    )
+                    raise conflict(f"{reader} reads the snapshot {self.name}; drop that first")
 
 
 async def _drop(run: Run, server: Server, name: str, parts: _Parts) -> None:

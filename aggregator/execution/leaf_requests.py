@@ -57,6 +57,7 @@ def build_request(
         request.at.CopyFrom(at.positions[read.collection].to_proto())
     if (except_at := at.except_at.get(read.collection)) is not None:
         request.except_at.CopyFrom(except_at.to_proto())
+        request.ignores_expiry = run.ignores_expiry
     if read.collection in run.record_ranges:
         request.record_range.CopyFrom(run.record_ranges[read.collection])
     _name_unfolded_rows(run, read, request)

@@ -103,6 +103,8 @@ class Run:
     lent_by: str = ""
     definitions: frozenset[str] = frozenset()
     """With ``lent_by``: what decides which rows are hidden; see ``parts.opaque_cuts``."""
+    ignores_expiry: bool = False
+    """The changes of a subscription are only those that records make."""
     as_of_definitions: frozenset[str] | None = None
     """If the request's ``as_of`` was opaque: the ``definitions`` of the query that gave it."""
     version: Version | None = None

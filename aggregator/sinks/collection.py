@@ -13,7 +13,7 @@ from aggregator.commands.writes.appending import Records, log_messages
 from aggregator.commands.writes.insert import with_json_types
 from aggregator.execution.log_snapshot import LogSnapshot
 from aggregator.execution.model import Run
-from aggregator.sinks.target import Changes, keys_of, typed_field, without
+from aggregator.sinks.target import Changes, typed_field, without
 from aggregator.transactions import committing
 from alder.catalog.field_types import quote
 from alder.catalog.model import DEBEZIUM_DELETED
@@ -68,7 +68,7 @@ class CollectionTarget:
 
     async def _by_key(self, changes: Changes, run: Run) -> list[pa.Table]:
         """The documents that delete keys, and those that insert or replace them."""
-        keys, gone = await keys_of(self._server.queries, changes, self._key)
+        keys, gone = changes.keys, changes.gone
         if changes.replaces:
             run.sql, run.snapshot = f"SELECT _id FROM {quote(self._name)}", LogSnapshot()
             stored = (await self._server.queries.answer(run)).result

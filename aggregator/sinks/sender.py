@@ -17,9 +17,10 @@ from typing import Final
 from aggregator.alerts.destinations import is_folder, is_topic
 from aggregator.alerts.worker import STALLED_S, Services, Worker
 from aggregator.commands.model import Server
-from aggregator.commands.writes.columns import check_distinct
+from aggregator.commands.sinks import check_columns
 from aggregator.sinks.collection import CollectionTarget
 from aggregator.sinks.folder import FolderTarget
+from aggregator.sinks.keys import UniqueKeys
 from aggregator.sinks.target import Changes, Target
 from aggregator.subscriptions.feed import TEMPORARY
 from aggregator.subscriptions.service import Batch
@@ -54,6 +55,7 @@ class Sender(Worker):
         super().__init__(services, name, generation)
         self._server, self._logins = server, logins
         self._stored_s = 0.0
+        self._keys = UniqueKeys(server.queries)
 
     async def _follow(self) -> None:
         sink = self._alert.definition.sink
@@ -103,6 +105,8 @@ class Sender(Worker):
         own, known = hashlib.sha256(self._alert.secret).digest()[:8], self._alert.state.mark
         if stored is None or (known.sink, known.sequence) == (stored.sink, stored.sequence):
             stored = known
+        elif is_folder(self._alert.definition.sink.target) and known.sequence > stored.sequence:
+            stored = known  # Its reader has deleted the newest files.
         if stored.sink == own:
             return deepcopy(stored)
         # The mark is an earlier sink's. The catalog may know that nothing was to be sent since.
@@ -138,15 +142,18 @@ class Sender(Worker):
         """Writes a batch unless it changes nothing, and advances the mark."""
         if batch.snapshot:
             await self._check()  # A view may have been replaced.
-        check_distinct(batch.rows.column_names)
+        definition = self._alert.definition
+        check_columns(batch.rows.column_names[:-1])
         cut = vectors_of_text(batch.position) if batch.position.partition("#")[0] else {}
-        if self._alert.definition.sink.target in cut:
+        if definition.sink.target in cut:
             raise invalid("the sink would read its own rows")
         for name in cut:
             IDENTITY.get().require(Right.DEFINE, name)  # The sink holds its history.
         # A compacted topic keeps an earlier sink's rows longer than the brokers keep its mark.
-        may_have_rows = is_used or bool(self._alert.definition.key)
+        may_have_rows = is_used or bool(definition.key)
         changes = Changes.of(batch.rows, batch.snapshot and may_have_rows)
+        if definition.key:
+            changes = await self._keys.with_keys(changes, definition, mark.position, batch.position)
         mark.position, mark.collections = batch.position, self._hash_of(cut)
         if not (batch.rows.num_rows or changes.replaces):
             return False

@@ -1,16 +1,13 @@
 """What a sink needs of its target: to store a batch and its mark together, or neither."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from aggregator.alerts.keys import key_columns
 from aggregator.engine.engine import Input
 from aggregator.execution.queries import Queries
-from alder.common_errors import invalid
 from alder.conversion import json_rows, json_type
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.v1.alert_pb2 import SinkMark
@@ -18,18 +15,23 @@ from alder.v1.alert_pb2 import SinkMark
 CHANGE: Final = "_change"
 BATCH: Final = "_batch"
 RESET: Final = "reset"
+_NO_TEXTS: Final = pa.array([], pa.large_string())
 
 
 @dataclass(frozen=True, slots=True)
 class Changes:
     """The rows that left a result, and those that entered it.
 
-    ``replaces``: ``added`` is the whole result, and the target may have other rows.
+    ``replaces``: ``added`` is the whole result, and the target may have other rows. For a sink
+    with a key, ``keys`` are those of the added rows as JSON objects, and ``gone`` those that have
+    no row any more.
     """
 
     removed: pa.Table
     added: pa.Table
     replaces: bool
+    keys: pa.Array = field(default_factory=lambda: _NO_TEXTS)
+    gone: pa.Array = field(default_factory=lambda: _NO_TEXTS)
 
     @classmethod
     def of(cls, labelled: pa.Table, replaces: bool) -> Changes:
@@ -74,7 +76,7 @@ def typed_field(name: str, arrow_type: pa.DataType, sql_type: str) -> pa.Field:
 async def as_json(queries: Queries, rows: pa.Table) -> pa.Array:
     """Each row as a JSON object, in their order."""
     if not rows.num_rows:
-        return pa.array([], pa.large_string())
+        return _NO_TEXTS
     schema = pa.schema(map(json_type.marked, rows.schema))
     columns = json_rows.column_names(schema)
     types = [one.metadata[SQL_TYPE_KEY].decode() for one in schema]
@@ -82,17 +84,6 @@ async def as_json(queries: Queries, rows: pa.Table) -> pa.Array:
     table = Input("sent", (*zip(columns, types, strict=True), ("n", "")), numbered)
     sql = f"SELECT {json_rows.json_object(schema, columns)} FROM sent ORDER BY n"
     return (await queries.combined(sql, [table], ""))[0].cast(pa.large_string()).combine_chunks()
-
-
-async def keys_of(
-    queries: Queries, changes: Changes, key: Sequence[str]
-) -> tuple[pa.Array, pa.Array]:
-    """The keys of the added rows, and the keys that have no row any more, as JSON objects."""
-    places = key_columns(key, changes.added.column_names)
-    added = await as_json(queries, changes.added.select(places))
-    if len(added.unique()) < len(added):
-        raise invalid("several rows of the result have the same KEY; add columns to the key")
-    return added, without(await as_json(queries, changes.removed.select(places)), added)
 
 
 def without(keys: pa.Array, others: pa.Array) -> pa.Array:

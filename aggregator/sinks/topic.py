@@ -19,7 +19,7 @@ import pyarrow as pa
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from aggregator.execution.queries import Queries
-from aggregator.sinks.target import BATCH, CHANGE, RESET, Changes, as_json, keys_of, without
+from aggregator.sinks.target import BATCH, CHANGE, RESET, Changes, as_json, without
 from alder.catalog.kafka_url import TopicUrl
 from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError
@@ -62,7 +62,7 @@ class TopicTarget:
         """With a key, sends rows and tombstones. Without one, sends a log of changes."""
         records: Iterable[_Record]
         if self._key:
-            keys, gone = await keys_of(self._queries, changes, self._key)
+            keys, gone = changes.keys, changes.gone
             if changes.replaces:
                 gone = without(await self._call(self._stored_keys), keys)
             values = await as_json(self._queries, changes.added)

@@ -176,6 +176,7 @@ class Evaluator:
         async def attempt() -> T:
             run = Run(first.query_id, request, first.sql, time.monotonic() + limit_s)
             run.lent_by, run.incremental = first.lent_by, incremental
+            run.ignores_expiry = first.ignores_expiry
             run.waits_for_loads = False  # Other subscriptions need this turn meanwhile.
             run.now_us = (at.now_us if at else None) or resources.wall_clock_us()
 

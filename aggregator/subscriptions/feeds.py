@@ -89,7 +89,8 @@ class Feeds:
 def feed_key(run: Run, allowed: Authorized) -> Hashable:
     """Subscriptions with equal keys share a feed."""
     quotas = IDENTITY.get().quotas
-    return statement_id(run, allowed), quotas.query_time_s, quotas.query_memory_bytes
+    limits = quotas.query_time_s, quotas.query_memory_bytes
+    return statement_id(run, allowed), run.ignores_expiry, limits
 
 
 def _too_many(limit: str) -> AlderError:

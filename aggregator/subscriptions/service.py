@@ -53,7 +53,7 @@ class Subscriptions:
         check_size(request.position)
         request, follower = with_plain_select(request), self.resources.follower
         revision = follower.snapshot.revision
-        run, allowed = await self._authorized(request)
+        run, allowed = await self._authorized(request, for_alert)
         position = self._position(request.position, run)
         feeds = self._alert_feeds if for_alert else self._feeds
         while True:
@@ -65,17 +65,21 @@ class Subscriptions:
                     ready = [await reader.next_batch()]
                     if revision != follower.snapshot.revision:
                         revision = follower.snapshot.revision
-                        run, allowed = await self._authorized(request)
+                        run, allowed = await self._authorized(request, for_alert)
                         if feed_key(run, allowed) != key:
                             break  # A view was redefined, and may now hide rows of this batch.
                     if ready[0] is not None:
                         position = reader.position
                         yield _for_user(ready.pop(), cipher)
 
-    async def _authorized(self, request: query_pb2.SubscribeRequest) -> tuple[Run, Authorized]:
+    async def _authorized(
+        self, request: query_pb2.SubscribeRequest, for_alert: bool
+    ) -> tuple[Run, Authorized]:
         query = query_pb2.ExecuteRequest(parameters=request.parameters, time_zone=request.time_zone)
         limit_s = self.resources.settings.timeout_s_default
         run = Run(request.query_id, query, request.sql, time.monotonic() + limit_s)
+        # A sink that forwards events must also send those that have expired while it waited.
+        run.ignores_expiry = for_alert and request.without_snapshot
         allowed = await self.resources.queries.authorize(run)
         if rechecks := RECHECKS.get():
             del rechecks[:-1]  # Each catalog change would add another one.

@@ -7,9 +7,10 @@ Rows expire at *clock records* in the log (:mod:`alder_common.records.clock_reco
 expires the rows that would otherwise outlive the retention before the next one arrives.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
+from alder.catalog.positions import PositionVector
 from alder.catalog.proto_fields import from_message, to_message
 from alder.v1 import catalog_pb2
 
@@ -18,6 +19,7 @@ HISTORY_SHARE: Final = 8
 _SECOND_US: Final = 1_000_000
 _INDEXING_US: Final = 2 * _SECOND_US
 """The time that a record in the log, or a change of the catalog, may take to reach the leaves."""
+_NO_TIME: Final = -(1 << 63)
 _LEAD_SHARE: Final = 16
 """No row expires earlier than by 1/N of the retention."""
 
@@ -50,6 +52,24 @@ def oldest_kept_us(time_us: int, retain_us: int, lead_us: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
+class RetentionChange:
+    """A change of the retention to ``retain_us``, when the collection's cut was ``at``.
+
+    The rows of that cut with an event time before ``before_us`` had expired.
+    """
+
+    time_us: int
+    retain_us: int
+    at: PositionVector = field(hash=False)
+    before_us: int
+
+    def oldest_at(self, time_us: int) -> int | None:
+        """The oldest event time that the new retention keeps at a clock record of this time."""
+        lead_us = clock_lead_us(self.retain_us)
+        return oldest_kept_us(time_us, self.retain_us, lead_us) if self.retain_us else None
+
+
+@dataclass(frozen=True, slots=True)
 class RetentionState:
     """The past of a collection's periods. Times are in microseconds since 1970.
 
@@ -64,6 +84,8 @@ class RetentionState:
     - ``history_from_us``: the log time up to which earlier histories have given up cuts.
     - ``limited_since_us``: when its history got a limit after having none. Leaves don't know the
       times of the cuts before that.
+    - ``changes``: those of the retention since it was first made longer. They exempt later rows,
+      such as those of a backfill, from ``expired_before_us``.
     """
 
     created_us: int = 0
@@ -74,18 +96,28 @@ class RetentionState:
     expired_before_us: int | None = None
     history_from_us: int = 0
     limited_since_us: int = 0
+    changes: tuple[RetentionChange, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.RetentionState) -> "RetentionState":
         """Converts a protobuf message to the state."""
         has_expired = message.HasField("expired_before_us")
-        return from_message(
-            cls, message, expired_before_us=message.expired_before_us if has_expired else None
+        changes = (
+            from_message(RetentionChange, one, at=PositionVector.from_proto(one.at))
+            for one in message.changes
         )
+        before_us = message.expired_before_us if has_expired else None
+        return from_message(cls, message, expired_before_us=before_us, changes=tuple(changes))
 
     def to_proto(self) -> catalog_pb2.RetentionState | None:
         """The state as a protobuf message; None if there is nothing to remember."""
-        return None if self == RetentionState() else to_message(catalog_pb2.RetentionState, self)
+        if self == RetentionState():
+            return None
+        changes = [
+            to_message(catalog_pb2.RetentionChange, one, at=one.at.to_proto())
+            for one in self.changes
+        ]
+        return to_message(catalog_pb2.RetentionState, self, changes=changes)
 
     def first_periods(self, current: Periods) -> Periods:
         """The periods with which the collection was created or last rebuilt."""
@@ -100,8 +132,10 @@ class RetentionState:
             bounds.append(oldest_kept_us(time_us, retain_us, clock_lead_us(retain_us)))
         return max(bounds, default=None)
 
-    def after_change(self, old: Periods, new: Periods, now_us: int) -> "RetentionState":
-        """The state after the periods are changed in place."""
+    def after_change(
+        self, old: Periods, new: Periods, now_us: int, at: PositionVector
+    ) -> "RetentionState":
+        """The state after the periods are changed in place, when the newest cut is ``at``."""
         if old == new:
             return self
         first, history_from_us = self.first_periods(old), self.history_from_us
@@ -109,8 +143,15 @@ class RetentionState:
             # Leaves give up history in steps, and go on until they have the new catalog.
             margin_us = old.history_us // 8 + _INDEXING_US
             history_from_us = max(history_from_us, now_us - max(0, old.history_us - margin_us))
+        changes = self.changes
+        is_longer = old.retain_us and not 0 < new.retain_us <= old.retain_us
+        if is_longer or (changes and old.retain_us != new.retain_us):
+            before_us = RetentionState().oldest_at(now_us, old.retain_us)
+            before_us = _NO_TIME if before_us is None else before_us
+            changes += (RetentionChange(now_us, new.retain_us, at, before_us),)
         return replace(
             self,
+            changes=changes,
             first_change_us=self.first_change_us or now_us,
             first_retain_us=first.retain_us,
             first_history_us=first.history_us,

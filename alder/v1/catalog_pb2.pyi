@@ -366,7 +366,7 @@ class KeptRows(_message.Message):
     def __init__(self, since_us: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., oldest_us: _Optional[int] = ...) -> None: ...
 
 class RetentionState(_message.Message):
-    __slots__ = ("created_us", "lineage", "first_change_us", "first_retain_us", "first_history_us", "expired_before_us", "history_from_us", "limited_since_us")
+    __slots__ = ("created_us", "lineage", "first_change_us", "first_retain_us", "first_history_us", "expired_before_us", "history_from_us", "limited_since_us", "changes")
     CREATED_US_FIELD_NUMBER: _ClassVar[int]
     LINEAGE_FIELD_NUMBER: _ClassVar[int]
     FIRST_CHANGE_US_FIELD_NUMBER: _ClassVar[int]
@@ -375,6 +375,7 @@ class RetentionState(_message.Message):
     EXPIRED_BEFORE_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FROM_US_FIELD_NUMBER: _ClassVar[int]
     LIMITED_SINCE_US_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
     created_us: int
     lineage: int
     first_change_us: int
@@ -383,7 +384,20 @@ class RetentionState(_message.Message):
     expired_before_us: int
     history_from_us: int
     limited_since_us: int
-    def __init__(self, created_us: _Optional[int] = ..., lineage: _Optional[int] = ..., first_change_us: _Optional[int] = ..., first_retain_us: _Optional[int] = ..., first_history_us: _Optional[int] = ..., expired_before_us: _Optional[int] = ..., history_from_us: _Optional[int] = ..., limited_since_us: _Optional[int] = ...) -> None: ...
+    changes: _containers.RepeatedCompositeFieldContainer[RetentionChange]
+    def __init__(self, created_us: _Optional[int] = ..., lineage: _Optional[int] = ..., first_change_us: _Optional[int] = ..., first_retain_us: _Optional[int] = ..., first_history_us: _Optional[int] = ..., expired_before_us: _Optional[int] = ..., history_from_us: _Optional[int] = ..., limited_since_us: _Optional[int] = ..., changes: _Optional[_Iterable[_Union[RetentionChange, _Mapping]]] = ...) -> None: ...
+
+class RetentionChange(_message.Message):
+    __slots__ = ("time_us", "retain_us", "at", "before_us")
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    RETAIN_US_FIELD_NUMBER: _ClassVar[int]
+    AT_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_US_FIELD_NUMBER: _ClassVar[int]
+    time_us: int
+    retain_us: int
+    at: _common_pb2.PositionVector
+    before_us: int
+    def __init__(self, time_us: _Optional[int] = ..., retain_us: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., before_us: _Optional[int] = ...) -> None: ...
 
 class DeclaredColumn(_message.Message):
     __slots__ = ("name", "sql_type", "required", "length_max")
@@ -884,16 +898,18 @@ class AddColumnsResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., rebuild_id: _Optional[int] = ...) -> None: ...
 
 class AlterCollectionRequest(_message.Message):
-    __slots__ = ("collection", "retain_us", "history_us", "indexes")
+    __slots__ = ("collection", "retain_us", "history_us", "indexes", "at")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     RETAIN_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_US_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
+    AT_FIELD_NUMBER: _ClassVar[int]
     collection: str
     retain_us: int
     history_us: int
     indexes: _containers.RepeatedCompositeFieldContainer[IndexSetting]
-    def __init__(self, collection: _Optional[str] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ...) -> None: ...
+    at: _common_pb2.PositionVector
+    def __init__(self, collection: _Optional[str] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class AlterCollectionResponse(_message.Message):
     __slots__ = ("revision", "position")

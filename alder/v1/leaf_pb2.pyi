@@ -513,7 +513,7 @@ class AssumedState(_message.Message):
     def __init__(self, schemas: _Optional[_Iterable[int]] = ..., reads_newest: _Optional[bool] = ...) -> None: ...
 
 class FragmentRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "unfolded", "explains", "shape_id", "plan_id", "lookup", "hands_over_only_few", "assumed", "record_range", "own_changes")
+    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "ignores_expiry", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "unfolded", "explains", "shape_id", "plan_id", "lookup", "hands_over_only_few", "assumed", "record_range", "own_changes")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -527,6 +527,7 @@ class FragmentRequest(_message.Message):
     NO_DIRECT_LOOKUP_FIELD_NUMBER: _ClassVar[int]
     NO_INDEX_KINDS_FIELD_NUMBER: _ClassVar[int]
     EXCEPT_AT_FIELD_NUMBER: _ClassVar[int]
+    IGNORES_EXPIRY_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     JOINED_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -555,6 +556,7 @@ class FragmentRequest(_message.Message):
     no_direct_lookup: bool
     no_index_kinds: _containers.RepeatedScalarFieldContainer[str]
     except_at: _common_pb2.PositionVector
+    ignores_expiry: bool
     groups: WantedGroups
     joined: JoinedRows
     memory_bytes_max: int
@@ -570,7 +572,7 @@ class FragmentRequest(_message.Message):
     assumed: AssumedState
     record_range: RecordRange
     own_changes: OwnChanges
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., unfolded: _Optional[_Union[UnfoldedRows, _Mapping]] = ..., explains: _Optional[bool] = ..., shape_id: _Optional[int] = ..., plan_id: _Optional[int] = ..., lookup: _Optional[_Union[Fragment, _Mapping]] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., ignores_expiry: _Optional[bool] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., unfolded: _Optional[_Union[UnfoldedRows, _Mapping]] = ..., explains: _Optional[bool] = ..., shape_id: _Optional[int] = ..., plan_id: _Optional[int] = ..., lookup: _Optional[_Union[Fragment, _Mapping]] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
 
 class RecordRange(_message.Message):
     __slots__ = ("begin", "end")

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from alder.catalog.model import Collection, Snapshot, check_collection_name, next_name
 from alder.catalog.pins import PINS_MAX, Pin, pin_named
-from alder.common_errors import conflict, invalid, over_limit
+from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.errors import AlderError
 from alder.v1.catalog_pb2 import PinRequest
 from controller.changes import Change, PutCollection, PutDefinition
@@ -37,7 +37,7 @@ def pinned(snapshot: Snapshot, request: PinRequest) -> Sequence[Change]:
 
 
 def check_kept(before: Snapshot, after: Snapshot) -> None:
-    """Raises AlderError(CONFLICT) for a change after which a snapshot could give other results."""
+    """Raises AlderError(UNSUPPORTED) for a change that could alter the results of a snapshot."""
     for name, collection in before.collections.items():
         if pins := collection.settings.pins:
             now = after.collections.get(name)
@@ -55,7 +55,7 @@ def check_kept(before: Snapshot, after: Snapshot) -> None:
 def _in_use(name: str, verbs: str, snapshots: Iterable[str]) -> AlderError:
     first, *others = sorted(snapshots)
     more = f" and {len(others)} more" if others else ""
-    return conflict(
+    return unsupported(
         f"{name} can't be {verbs} while it is in the snapshot {first}{more}; run DROP SNAPSHOT "
         "first, after saving what you need with CREATE TABLE ... AS"
     )

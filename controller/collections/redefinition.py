@@ -13,8 +13,9 @@ from dataclasses import replace
 from alder.auth.model import Identity, Right
 from alder.catalog.index_settings import IndexSetting, with_index_settings
 from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings, Snapshot, next_name
+from alder.catalog.positions import PositionVector
 from alder.catalog.time_paths import stored_time_path
-from alder.common_errors import conflict, forbidden, unsupported
+from alder.common_errors import conflict, forbidden, invalid, unsupported
 from alder.v1 import catalog_pb2
 from alder_common.catalog.sharding import Sharding
 from alder_common.sql.zone_names import checked_zone
@@ -51,9 +52,12 @@ def altered(
         raise conflict(
             f"the retention of {serving.name} can't change while its log is paused; resume it first"
         )
+    if request.HasField("retain_us") and not request.HasField("at"):
+        raise invalid("a change of the retention needs the collection's cut; use ALTER TABLE")
+    at = PositionVector.from_proto(request.at)
     settings = replace(
         new,
-        retention=old.retention.after_change(old.periods, new.periods, now_us),
+        retention=old.retention.after_change(old.periods, new.periods, now_us, at),
         has_changed_indexes=old.has_changed_indexes or set(new.indexes) != set(old.indexes),
     )
     return replace(serving, settings=settings)

@@ -86,7 +86,7 @@ def unused_totals(snapshot: Snapshot) -> list[str]:
 def follow_views(before: Snapshot, after: Snapshot) -> Iterator[Change]:
     """Releases the rows that no view needs any more.
 
-    Raises AlderError(CONFLICT) if a remaining view has lost one of its collections.
+    Raises AlderError(UNSUPPORTED) if a remaining view has lost one of its collections.
     """
     sources = set[str]()
     for view in after.definitions.values():
@@ -110,7 +110,7 @@ def _check_stays(before: Snapshot, after: Snapshot, view: Definition, name: str)
         )
     if not is_intact:
         owner = view.name if IDENTITY.get().sees(view.name) else "of another user"
-        raise conflict(
+        raise unsupported(
             f"{name} can't be dropped, renamed or replaced, because the view {owner} keeps totals "
             "with it; drop that view first"
         )

@@ -12,8 +12,8 @@ from leaf.rows.erasure_state import records_of
 from leaf.rows.fold_marks import closed_rows, settled_rows
 from leaf.shard.shard import Shard
 from leaf.snapshot.repeats import Repeats
+from leaf.snapshot.restricted import mask_of
 from leaf.snapshot.selection import parts_of
-from leaf.snapshot.unfolded import mask_of
 
 
 def report_fold_state(

@@ -22,6 +22,7 @@ import pyarrow as pa
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.catalog.positions import cut as lowest
 from alder.common_errors import level_of
 from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError
@@ -89,6 +90,10 @@ class _CollectionRead:
             unfolded = self.requested.unfolded
             read = UnfoldedRead(unfolded.retain_us, Fold.decode(unfolded.folding))
             return {number: view.with_unfolded(read) for number, view in views.items()}
+        requested = self.requested
+        if isinstance(requested, leaf_pb2.FragmentRequest) and requested.ignores_expiry:
+            earlier = lowest(map(PositionVector.from_proto, (requested.at, requested.except_at)))
+            return {number: replace(view, expiry_at=earlier) for number, view in views.items()}
         if self.requested.all_stored:
             return {number: view.with_all_stored() for number, view in views.items()}
         return views

@@ -27,6 +27,7 @@ from leaf.query.model import FragmentResult
 from leaf.query.shard_read import visibility_of
 from leaf.remote.reading import Reading, reading_for
 from leaf.rows.digests import to_hex
+from leaf.rows.expired_rows import oldest_visible_us
 from leaf.rows.row_ids import cut_ends
 from leaf.shard.shard import Shard
 from leaf.snapshot.view import ShardView
@@ -192,7 +193,7 @@ def describe_shard(
         rows_late=view.counters.rows_late,
         tombstones=len(view.tombstones),
         history_from=PositionVector(dict(zip(view.streams, floor, strict=False))).to_proto(),
-        retained_from_us=view.log_time.oldest_us(ends),
+        retained_from_us=oldest_visible_us(view.log_time, ends),
         newest_log_time_us=max(log_times_us, default=0),
         damage=damage,
         tail_rows=view.tail_rows,

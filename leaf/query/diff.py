@@ -49,7 +49,7 @@ class Changes:
 
     def segments(self) -> Mask:
         """A mask of the segments that may have a changed row. Reads no block."""
-        segments, oldest_us = self.at.segments, self.except_at.oldest_us
+        segments, oldest_us = self.at.segments, self.except_at.hidden_before_us
         found = segments.any_after(self.except_at.ends) | segments.may_have(self.distinct)
         return found if oldest_us is None else found | (segments.time_lows_us < oldest_us)
 
@@ -61,9 +61,12 @@ class Changes:
             found.append(np.flatnonzero(~before(part.row_ids(), self.except_at.ends)))
         if len(self.deleted):
             found.append(_born(part, self.distinct))
-        oldest_us = self.except_at.oldest_us
+        oldest_us = self.except_at.hidden_before_us
         if oldest_us is not None and part.time_low_us < oldest_us:
-            found.append(np.flatnonzero(part.times() < oldest_us))
+            old = np.flatnonzero(part.times() < oldest_us)
+            if oldest_us != self.except_at.oldest_us:  # Rows after a longer retention may be there.
+                old = np.setdiff1d(old, self.except_at.of(part).numbers(), assume_unique=True)
+            found.append(old)
         if not any(map(len, found)):
             return SelectedRows(part, np.empty(0, dtype=np.int64))
         return self.at.of(part).narrowed(reduce(np.union1d, found))

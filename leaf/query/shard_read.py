@@ -15,10 +15,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder.catalog.periods import period_text
+from alder.catalog.pins import Pin
 from alder.catalog.positions import PositionVector
 from alder.common_errors import BEFORE_HISTORY_KEY
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, leaf_pb2
+from alder_common.records.clock_records import NOTHING_EXPIRED
 from alder_common.telemetry.metrics import Cache, count_lookup
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.diff import Changes
@@ -27,7 +29,8 @@ from leaf.query.record_range import RowsInRange
 from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.remote.reading import CONTEXT, reading_for
 from leaf.rows import pinned_cuts
-from leaf.rows.row_ids import cut_ends
+from leaf.rows.expired_rows import expired_earlier, oldest_visible_us
+from leaf.rows.row_ids import RowIds, cut_ends
 from leaf.rows.upserts import is_of_files
 from leaf.scan.row_values import ShardPart
 from leaf.scan.tasks import ScanTask
@@ -36,6 +39,7 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.rare_values import RareValues
+from leaf.snapshot.restricted import RestrictedVisibility
 from leaf.snapshot.selection import SelectedRows
 from leaf.snapshot.unfolded import unfolded_at
 from leaf.snapshot.view import ShardView
@@ -314,11 +318,24 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
         clock_us = pin.clock_us if pin else view.log_time.time_us(ends)
         found = unfolded_at(view, cut, view.unfolded, clock_us)
     else:
-        oldest_us = pinned_cuts.oldest_of(pin) if pin else view.log_time.oldest_us(ends)
-        found = Visibility(view, ends, oldest_us)
+        found = _unexpired(view, ends, pin)
     if keeps and found.is_current:
         view.derived["visibility"] = cut, found
     return found
+
+
+def _unexpired(view: ShardView, ends: RowIds, pin: Pin | None) -> Visibility:
+    log_time = view.log_time
+    clock_ends = ends if view.expiry_at is None else cut_ends(view.streams, view.expiry_at)
+    oldest_us = pinned_cuts.oldest_of(pin) if pin else oldest_visible_us(log_time, clock_ends)
+    if log_time.state.changes:
+        clock_us = pin.clock_us if pin else log_time.time_us(clock_ends)
+        lows_us = [*view.segments.time_lows_us.tolist(), *(one.time_low_us for one in view.tail)]
+        low_us = max(min(lows_us, default=0), NOTHING_EXPIRED if oldest_us is None else oldest_us)
+        earlier = expired_earlier(log_time, view.streams, clock_us)
+        if excluded := [old for old in earlier if low_us < old.before_us]:
+            return RestrictedVisibility(view, ends, oldest_us, np.empty(0, np.int64), excluded)
+    return Visibility(view, ends, oldest_us)
 
 
 def reading_whole(

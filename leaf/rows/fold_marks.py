@@ -9,17 +9,9 @@ import numpy as np
 from alder.catalog.positions import PositionVector
 from alder.catalog.totals import KeptRows
 from alder_common.records.folds import Fold
-from leaf.rows.row_ids import PLACE_MAX, RowIds, Streams, cut_ends
-
-
-class OldRows(NamedTuple):
-    """The rows of a cut whose event times are before some time.
-
-    ``ends`` has, for each source partition, the first row id after the cut.
-    """
-
-    before_us: int
-    ends: RowIds
+from leaf.rows.expired_rows import OldRows, expired_earlier
+from leaf.rows.retention import LogTime
+from leaf.rows.row_ids import PLACE_MAX, Streams, cut_ends
 
 
 class UnfoldedRead(NamedTuple):
@@ -64,10 +56,11 @@ class FoldMarks:
         kept = {at: fold for at, fold in every.items() if at >= first or at in needed}
         return replace(self, by_offset=kept)
 
-    def never_counted(self, streams: Streams) -> OldRows:
+    def never_counted(self, log_time: LogTime, streams: Streams) -> list[OldRows]:
         """The rows that had expired before any view kept totals. ``kept`` must be set."""
         assert self.kept is not None
-        return OldRows(self.kept.oldest_us, cut_ends(streams, self.kept.at))
+        earlier = expired_earlier(log_time, streams, self.kept.since_us)
+        return [OldRows(self.kept.oldest_us, cut_ends(streams, self.kept.at)), *earlier]
 
 
 def settled_rows(fold: Fold, streams: Streams) -> OldRows:

@@ -25,7 +25,8 @@ from alder.catalog.pins import Pin
 from alder.catalog.positions import PositionVector, cut
 from alder_common.records.clock_records import CLOCK_PARTITION
 from alder_common.records.folds import Fold
-from leaf.rows.fold_marks import OldRows, settled_rows
+from leaf.rows.expired_rows import OldRows, expired_earlier, oldest_needed_us
+from leaf.rows.fold_marks import settled_rows
 from leaf.rows.pinned_cuts import oldest_of
 from leaf.rows.row_ids import PLACE_MAX, RowIds, cut_ends, first_row_ids, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock, before
@@ -33,8 +34,8 @@ from leaf.segment.dead_rows import NO_ROWS, bitmap_of, bitmap_of_ids, rows_of, u
 from leaf.segment.page_cache import ENTRY_BYTES
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.restricted import mask_of
 from leaf.snapshot.selection import are_stored
-from leaf.snapshot.unfolded import mask_of
 from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
 
@@ -74,9 +75,10 @@ class Removal:
         self._view, floor = view, view.log_time.floor()
         ends = cut_ends(view.streams, PositionVector())
         ends[: len(floor)] = floor
-        oldest_us = view.log_time.oldest_us(ends) if floor.any() else None
+        oldest_us = oldest_needed_us(view.log_time, ends) if floor.any() else None
+        clock_us = view.log_time.time_us(ends) if floor.any() else 0
         fold = _fold_at_floor(view) if view.folds.kept else None
-        self.oldest: Final = _kept_cut(view, ends, oldest_us, fold)
+        self.oldest: Final = _kept_cut(view, ends, oldest_us, clock_us, fold)
         """The oldest cut of the history."""
         self._pinned = [
             (pin, cut_ends(view.streams, pin.at), _cut_of_pin(view, pin)) for pin in view.pins
@@ -121,12 +123,18 @@ class Removal:
             yield needed
 
 
-def _kept_cut(view: ShardView, ends: RowIds, oldest_us: int | None, fold: Fold | None) -> KeptCut:
+def _kept_cut(
+    view: ShardView, ends: RowIds, oldest_us: int | None, clock_us: int, fold: Fold | None
+) -> KeptCut:
     expired = [] if oldest_us is None else [OldRows(oldest_us, ends | PLACE_MAX)]
+    expired += expired_earlier(view.log_time, view.streams, clock_us)
     if fold is not None:
-        folded = view.folds.never_counted(view.streams), settled_rows(fold, view.streams)
+        folded = view.folds.never_counted(view.log_time, view.streams)
+        folded.append(settled_rows(fold, view.streams))
         expired = [
-            OldRows(min(old_us, one.before_us), one.ends) for old_us, _ in expired for one in folded
+            OldRows(min(old.before_us, one.before_us), np.minimum(old.ends, one.ends))
+            for old in expired
+            for one in folded
         ]
         ends = np.minimum(ends, cut_ends(view.streams, fold.counted_at))
     return KeptCut(Visibility(view, ends, None), expired)
@@ -135,7 +143,7 @@ def _kept_cut(view: ShardView, ends: RowIds, oldest_us: int | None, fold: Fold |
 def _cut_of_pin(view: ShardView, pin: Pin) -> KeptCut:
     has_totals = view.folds.kept is not None and view.folds.kept.since_us <= pin.created_us
     fold = view.folds.last_before(pin.at[CLOCK_PARTITION]) if has_totals else None
-    return _kept_cut(view, cut_ends(view.streams, pin.at), oldest_of(pin), fold)
+    return _kept_cut(view, cut_ends(view.streams, pin.at), oldest_of(pin), pin.clock_us, fold)
 
 
 def _fold_at_floor(view: ShardView) -> Fold:
@@ -153,7 +161,7 @@ def first_unexpired(view: ShardView) -> PositionVector:
     """
     if view.pins or not view.log_time.expires_rows:
         return PositionVector()
-    oldest_us = view.log_time.oldest_us(view.log_time.floor())
+    oldest_us = oldest_needed_us(view.log_time, view.log_time.floor())
     if oldest_us is None:
         oldest_us = np.iinfo(np.int64).min
     needed, ends = [view.log_time.clock_rows()], view.positions

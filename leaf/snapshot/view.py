@@ -53,6 +53,8 @@ class ShardView:
     pins: tuple[Pin, ...] = ()
     unfolded: UnfoldedRead | None = None
     """If set, queries see the rows that are not folded, instead of those that have not expired."""
+    expiry_at: PositionVector | None = None
+    """If set, the rows at every cut have expired as at this one."""
     number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)
     derived: dict[str, Any] = field(default_factory=dict, init=False, compare=False, repr=False)
     """What queries have computed from this snapshot. None of it may refer to the snapshot."""

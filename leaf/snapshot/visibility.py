@@ -174,6 +174,11 @@ class Visibility:
             return _EMPTY, visible.dead.bitmap.serialize()
         return _EMPTY, bitmap_of(visible.numbers()).flip(0, part.rows).serialize()
 
+    @property
+    def hidden_before_us(self) -> int | None:
+        """No row is hidden for its age unless it is older than this; None if none is."""
+        return self.oldest_us
+
     def _may_have_expired(self, part: MemtableChunk | Segment) -> bool:
         return self.oldest_us is not None and part.time_low_us < self.oldest_us
 

@@ -100,6 +100,14 @@ def _database() -> duckdb.DuckDBPyConnection:
     return duckdb_engine.connect()
 
 
+def with_nan_as_text(rows: pa.Table) -> pa.Table:
+    """Turns each column of floats with a NaN into text, for a field that is declared as a float."""
+    for at, (field, column) in enumerate(zip(rows.schema, rows.columns, strict=True)):
+        if pa.types.is_floating(field.type) and pc.any(pc.is_nan(column)).as_py():
+            rows = rows.set_column(at, field.name, column.cast(pa.float64()).cast(pa.string()))
+    return rows
+
+
 def _refuse_nan(batch: pa.RecordBatch) -> None:
     for name, column in zip(batch.schema.names, batch.columns, strict=True):
         for values in innermost(column):

@@ -7,10 +7,13 @@ from typing import ClassVar, Final
 from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
+from aggregator.commands.totals import newest_cut
 from aggregator.commands.writes.appending import Stored, written
 from aggregator.commands.writes.create import OPTIONS, read_index
+from aggregator.execution.log_snapshot import LogSnapshot
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
+from alder.catalog.model import LOG_SOURCE
 from alder.catalog.periods import parse_period
 from alder.catalog.positions import PositionVector
 from alder.common_errors import invalid, unsupported
@@ -41,7 +44,7 @@ class SetOptions:
         Afterwards, no query on this server sees a row that is older than a new retention.
         """
         try:
-            name = (await server.queries.collection(self.name)).name
+            collection = await server.queries.collection(self.name)
         except AlderError as error:
             snapshot = server.follower.snapshot
             if resolved(self.name, snapshot) in snapshot.definitions:
@@ -49,8 +52,14 @@ class SetOptions:
             if error.reason is Reason.UNKNOWN_COLLECTION and self.if_exists:
                 return Answer.of_rows(self.result, [])
             raise
+        name = collection.name
         request = AlterCollectionRequest(collection=name)
         request.MergeFrom(self.request)
+        if request.HasField("retain_us"):
+            # A paused log is refused by the controller, and would make this wait.
+            log = None if collection.source(LOG_SOURCE).paused else LogSnapshot()
+            at = await newest_cut(replace(run, snapshot=log), server, collection)
+            request.at.CopyFrom(at.to_proto())
         altered = await server.catalog.alter_collection(request, server.queries.left_s(run))
         await wait_for_revision(server, run, altered.revision)
         clock_record = Stored(1, PositionVector.from_proto(altered.position))

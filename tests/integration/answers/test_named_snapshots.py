@@ -157,6 +157,7 @@ def test_the_parts_of_a_snapshot_stay(server):
             "CREATE SNAPSHOT kept OF other": "exists already",
             "FROM other AS OF SNAPSHOT kept": "no snapshot kept that has other",
             "FROM v AS OF SNAPSHOT lost": "no snapshot lost",
+            "DROP SNAPSHOT kept": "sent@1 reads the snapshot",
             "DROP SNAPSHOT lost": "no snapshot lost",
         }.items():
             with pytest.raises(AlderError, match=reason):
@@ -168,5 +169,5 @@ def test_the_parts_of_a_snapshot_stay(server):
         assert shown in db.execute("SHOW SNAPSHOTS").fetchall()
         [everything] = db.execute("CREATE SNAPSHOT everything").fetchall()
         assert {"t", "other", "v@2", "sent@1"} <= {*everything[2], *everything[3]}
-        for sql in "DROP SNAPSHOT kept", "DROP SNAPSHOT everything", "DROP TABLE t CASCADE":
-            db.execute(sql)
+        for what in "SNAPSHOT everything", "VIEW sent", "SNAPSHOT kept", "TABLE t CASCADE":
+            db.execute(f"DROP {what}")

@@ -166,6 +166,21 @@ def test_without_a_snapshot_each_later_event_is_sent_once(server, db):
     eventually(lambda: "may be missing" in (state_of(db, "s")["error"] or ""), "the gap")
 
 
+def test_without_a_snapshot_events_that_expire_during_a_pause_are_sent(server, db):
+    t = new_table(db, "key = 'id', retain = '1 day'")
+    db.execute(f"INSERT INTO {t} (id) VALUES (1), (2)")
+    db.execute(f"CREATE SINK s INTO {t}_out WITHOUT SNAPSHOT AS SELECT id FROM {t}")
+    db.execute("ALTER SINK s PAUSE")
+    db.execute(f"INSERT INTO {t} (id) VALUES (3)")
+    db.execute(f"DELETE FROM {t} WHERE id = 2")
+    for _ in range(2):
+        server.pass_time(days=3)
+        server.wait_for_clock(db, t)
+    db.execute("ALTER SINK s RESUME")
+    sent, sql = [(2, "removed"), (3, "added")], f"SELECT id, _change FROM {t}_out"
+    eventually(lambda: rows(db, sql) == sent, "the events", AlderError)
+
+
 def test_a_key_that_is_not_unique_stops_the_sink(db):
     t = new_table(db)
     db.execute(f"INSERT INTO {t} VALUES (1, 'a', 1), (2, 'a', 2)")
@@ -173,6 +188,16 @@ def test_a_key_that_is_not_unique_stops_the_sink(db):
     eventually(lambda: state_of(db, "s")["state"] == "failed", "the failure")
     assert "same KEY" in state_of(db, "s")["error"]
     assert db.execute(f"FROM {t}_out").fetchall() == []
+    for is_restarted in False, True:
+        db.execute(f"DELETE FROM {t} WHERE id = 2")
+        eventually(lambda: state_of(db, "s")["state"] == "ok", "the recovery")
+        if is_restarted:
+            db.execute("ALTER SINK s PAUSE")
+        db.execute(f"INSERT INTO {t} VALUES (2, 'a', 2)")
+        if is_restarted:
+            db.execute("ALTER SINK s RESUME")
+        eventually(lambda: state_of(db, "s")["state"] == "failed", "the later failure")
+        assert db.execute(f"SELECT id FROM {t}_out").fetchall() == [(1,)]
 
 
 def test_mistakes_are_refused(db):
@@ -189,6 +214,7 @@ def test_mistakes_are_refused(db):
         f"CREATE SINK u INTO x KEY (n) AS FROM {t}": "needs one column",
         f"CREATE SINK u INTO x AS SELECT random() FROM {t}": "at random",
         f"CREATE SINK u INTO x WITHOUT SNAPSHOT AS SELECT count(*) FROM {t}": "only filters",
+        f"CREATE SINK u INTO x KEY (id) AS SELECT id, true AS __deleted FROM {t}": "rename it",
         "DROP ALERT s": "no alert",
         "ALTER SINK u PAUSE": "no sink",
     }.items():

@@ -74,7 +74,7 @@ class Usage:
         plain = self.connection.execute(query.format(self.twin))
         assert kept.description == plain.description
         rows = sorted(plain.fetchall(), key=repr)  # ORDER BY leaves 1 and '1' in any order.
-        assert sorted(kept.fetchall(), key=repr) == rows
+        assert repr(sorted(kept.fetchall(), key=repr)) == repr(rows)
         return rows
 
     def uncounted(self):
@@ -102,6 +102,7 @@ QUERIES = [
     """SELECT date_trunc('month', ts) AS month, plan.name, sum(ratio) AS ratio,
               rank() OVER (ORDER BY count(*)) AS place FROM {} GROUP BY month, plan.name""",
     "SELECT customer, paid, sum(units), grouping(paid) FROM {} GROUP BY ROLLUP (customer, paid)",
+    "SELECT (units - 1) / units * 0 AS odd, sum((ratio - 1) / (ratio - 1)) AS s FROM {} GROUP BY 1",
     "SELECT mixed, tags, max(units) AS most FROM {} GROUP BY ALL",
     "SELECT customer AS who, sum(huge) AS n FROM {} AS u GROUP BY who ORDER BY n DESC LIMIT 2",
     """SELECT units::TINYINT AS u, ratio::REAL AS r, ts::TIME > '12:00' AS late,
@@ -232,6 +233,24 @@ def test_groups_expire_by_the_retention_of_the_view(usage):
     assert usage.sql(f"SELECT count(*) FROM {usage.view}") == [(1,)]
     [(_, _, sql)] = usage.sql(f"SHOW CREATE VIEW {usage.view}")
     assert "WITH (retain = '1 year')" in sql
+
+
+def test_a_backfill_after_a_longer_retention_counts_and_expired_rows_stay_away(usage):
+    usage.create().keep(DAILY, retain=" WITH (retain = '1 year')")
+    usage.append([usage.event(50), usage.event(1)] * 40)
+    usage.append([usage.event(500)] * 40, to_twin=False)
+    usage.pass_days(3)
+    eventually(lambda: usage.sql(f"FROM {usage.view}_totals"), "a fold")
+    usage.sql(f"ALTER TABLE {usage.name} SET (retain = '100 days')")
+    usage.sql(f"ALTER VIEW {usage.view} SET (retain = '7 years')")
+    usage.append([usage.event(60, customer="bob"), usage.event(600, customer="bob")] * 40)
+    by_customer = f"SELECT customer, count(*) FROM {usage.name} GROUP BY 1 ORDER BY 1"
+    for _ in range(3):
+        assert usage.sql(by_customer) == [("ann", 40), ("bob", 40)]
+        usage.check(DAILY)
+        usage.pass_days(5)
+    usage.fold_all()
+    assert len(usage.check(DAILY)) == 4
 
 
 def test_a_cut_gives_the_same_totals_across_a_fold_and_in_every_time_zone(usage):

@@ -128,7 +128,7 @@ _PHRASES: Final = {
 }
 _WRITES: Final = ROW_VERBS | {"CREATE TABLE", "DROP TABLE", "ALTER TABLE", "TRUNCATE TABLE"}
 _CHANGES: Final = "CREATE", "ALTER", "DROP", "REFRESH", "TRUNCATE", *ROW_VERBS
-_LISTS: Final = ("tables", "collections", "views", "queries", "erasures")
+_LISTS: Final = ("tables", "collections", "views", "queries", "erasures", "sinks", "snapshots")
 """Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
 _MODE_WORDS: Final = (
     "WORK",

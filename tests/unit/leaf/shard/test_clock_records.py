@@ -35,6 +35,10 @@ class Log(Model):
 
     now_us: int = START_US
     ticks: dict[int, ClockRecord] = field(default_factory=dict)
+    own_bounds: dict[int, int] = field(default_factory=dict)
+    """By clock record, the oldest time that the retention of that moment keeps."""
+    lapses: list = field(default_factory=list)
+    """For each change: the cut, and the oldest time that the earlier retention kept."""
 
     def add(self, stream, time_us, key="k", deletes=False):
         rows = self.streams[stream]
@@ -45,13 +49,17 @@ class Log(Model):
         oldest_us = kept.retention.oldest_at(self.now_us, kept.retain_us)
         lead_us = clock_lead_us(kept.retain_us)
         oldest_us = NOTHING_EXPIRED if oldest_us is None else oldest_us
+        own_us = RetentionState().oldest_at(self.now_us, kept.retain_us)
+        self.own_bounds[len(self.streams[0])] = NOTHING_EXPIRED if own_us is None else own_us
         self.ticks[len(self.streams[0])] = ClockRecord(self.now_us, lead_us, 0, oldest_us)
         self.add(0, 0)
 
     def alter(self, retain_us, history_us):
         old = self.kept
         new = replace(old, retain_us=retain_us, history_us=history_us)
-        state = old.retention.after_change(old.periods, new.periods, self.now_us)
+        state = old.retention.after_change(old.periods, new.periods, self.now_us, self.positions)
+        if old.retain_us not in (0, retain_us):
+            self.lapses.append((self.end, RetentionState().oldest_at(self.now_us, old.retain_us)))
         self.kept = replace(new, retention=state)
         self.tick()
 
@@ -61,12 +69,20 @@ class Log(Model):
         if self.keyed:
             rows.sort(key=lambda row: (row.log_us, row.stream, row.offset))
             rows = [row for row in {row.key: row for row in rows}.values() if not row.deletes]
-        oldest_us = max(tick.oldest_us for offset, tick in self.ticks.items() if offset < cut[0])
+        oldest_us = self.own_bounds[max(offset for offset in self.ticks if offset < cut[0])]
+        for ends, before_us in (one for one in self.lapses if one[0][0] < cut[0]):
+            rows = [
+                row for row in rows if row.time_us >= before_us or row.offset >= ends[row.stream]
+            ]
         return sorted((row.stream, row.offset) for row in rows if row.time_us >= oldest_us)
 
     @property
     def end(self):
         return tuple(map(len, self.streams))
+
+    @property
+    def positions(self):
+        return PositionVector({("log", stream): end for stream, end in enumerate(self.end)})
 
 
 class TickingReplica(Replica):
@@ -143,8 +159,9 @@ def test_every_accepted_cut_gives_the_rows_of_the_model(tmp_path, seed):
 
 
 def pin_of(log, number):
-    at = PositionVector({("log", stream): end for stream, end in enumerate(log.end)})
-    return Pin(f"p{number}", number, at, max(tick.oldest_us for tick in log.ticks.values()))
+    return Pin(
+        f"p{number}", number, log.positions, max(tick.oldest_us for tick in log.ticks.values())
+    )
 
 
 @pytest.mark.slow
