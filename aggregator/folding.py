@@ -39,7 +39,9 @@ logger = logging.getLogger(__name__)
 TIMEOUT_S: Final = 600.0
 _TRIES_PER_FOLD: Final = 4
 _PAUSE_S_MAX: Final = 60.0
-_PASSING: Final = frozenset({Reason.CONFLICT, Reason.UNAVAILABLE, Reason.IDENTITY_CHANGED})
+_PASSING: Final = frozenset(
+    {Reason.CONFLICT, Reason.UNAVAILABLE, Reason.IDENTITY_CHANGED, Reason.UNKNOWN_COLLECTION}
+)
 """Another fold or a change of the catalog came first, or the status has the cause already."""
 
 
@@ -113,7 +115,7 @@ class Folder:
             try:
                 stored.append(await self._groups(run, view, fold))
             except AlderError as error:
-                message = f"replace or drop the view {view.name}: {error.message}"
+                message = f"in the view {view.name}, {error.message}"
                 raise AlderError(error.reason, message) from error
         if server.follower.snapshot.collection_of_id(source.collection_id, name) is None:
             raise conflict(f"{name} was rebuilt during the fold")

@@ -17,6 +17,7 @@ from aggregator.execution.log_snapshot import LogSnapshot
 from aggregator.execution.model import Run
 from aggregator.statement import privileges, views
 from aggregator.statement.reader_values import with_explicit_user
+from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.model import DEBEZIUM_DELETED, Collection
 from alder.catalog.periods import parse_period, period_text
@@ -74,6 +75,9 @@ class CreateSink:
         await checked_trees(queries, run, "sink")
         if run.lent_by:
             raise privileges.needs_own_privileges("a sink", run.lent_by)
+        for table in map(TableName.decode, (await queries.authorize(run)).statement.tables):
+            if table.as_of is None:  # The sink holds its history.
+                privileges.require(run.rights, Right.DEFINE, table.name, server.follower.snapshot)
         names = (await queries.columns(replace(run))).names
         check_columns(names)
         key_columns(self.key, names)
@@ -81,8 +85,6 @@ class CreateSink:
         cut = prepared.at.followed_positions()
         if target in cut:
             raise invalid(f"the sink would read its own rows from {target}")
-        for name in cut:
-            run.rights.require(Right.DEFINE, name)
         if self.sink.without_snapshot and not (
             prepared.plan.is_filter and prepared.plan.now_us is None
         ):

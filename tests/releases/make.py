@@ -197,7 +197,7 @@ def _appended(numbers: Iterable[int]) -> list[tuple[str, int, list[str]]]:
 
 def _is_accelerated(connection: Connection) -> bool:
     views = connection.execute("SHOW VIEWS").fetchall()
-    return all(ready == total != 0 for _, _, _, kept, ready, total, _ in views if kept)
+    return all(ready == total != 0 for _, _, _, kept, ready, total, *_ in views if kept)
 
 
 def every_setting() -> str:

@@ -91,7 +91,7 @@ def test_the_retention_changes_in_place_and_brings_nothing_back(connection):
     assert ages(connection, "changed") == [1]
     connection.execute("ALTER TABLE changed RESET (retain, history)")
     append_ages(connection, "changed", [2, 20])
-    assert ages(connection, "changed") == [1, 2]
+    assert ages(connection, "changed") == [1, 2, 20]  # A backfill stays, unlike the row of 10 days.
 
 
 def test_a_rebuild_keeps_the_retention_unless_it_is_given_another(server, connection):

@@ -71,8 +71,8 @@ def test_all_targets_follow_through_kills_a_new_view_an_erasure_and_a_restore(tm
     deployment = server.deployment
     with deployment.running() as db:
         t = new_table(db)
+        change(db, t, chance)  # A view of an empty table would change when it gets its fields.
         db.execute(f"CREATE VIEW sums AS {SUMS.format(t)}")
-        change(db, t, chance)
         db.execute("CREATE SINK a INTO latest KEY (g) AS FROM sums")
         db.execute("CREATE SINK b INTO changes AS FROM sums")
         db.execute("CREATE SINK c INTO 'sums/' EVERY '1 second' AS FROM sums")

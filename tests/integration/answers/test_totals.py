@@ -3,6 +3,7 @@
 import itertools
 import json
 import random
+import time
 from datetime import timedelta
 from decimal import Decimal
 
@@ -62,9 +63,14 @@ class Usage:
 
     def fold_all(self):
         """Lets time pass until no row is stored."""
+        begun_s, jumps = time.monotonic(), 0
 
         def is_empty():
-            self.pass_days(16)
+            nonlocal jumps
+            # A jump ends the history of a fold that is under way, so the pauses grow.
+            if time.monotonic() - begun_s >= jumps**2 / 8:
+                self.pass_days(16)
+                jumps += 1
             return not any(one.rows_stored for one in self.connection.status().shards(self.name))
 
         eventually(is_empty, "the removal of all rows")

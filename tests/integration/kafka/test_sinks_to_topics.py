@@ -33,6 +33,7 @@ def test_consumers_rebuild_the_result_with_kills_on_both_sides(tmp_path, kafka):
         foreign.produce(compacted, b"{}", b"foreign")
         foreign.flush()
         db.execute("CREATE TABLE t (id BIGINT, g BIGINT, h VARCHAR, v BIGINT) WITH (key = 'id')")
+        db.execute("INSERT INTO t VALUES (0, 0, 'x', 0)")
         db.execute(f"CREATE VIEW sums AS {SUMS}")
         db.execute(f"CREATE SINK a INTO '{kafka.url(compacted)}' KEY (g, h) AS FROM sums")
         db.execute(f"CREATE SINK b INTO '{kafka.url(plain)}' AS FROM sums")

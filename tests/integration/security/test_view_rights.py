@@ -354,7 +354,7 @@ def test_options_and_trailer(reader: Connection, sql: str) -> None:
 
 def test_lists_show_names_without_sql_text(reader: Connection) -> None:
     assert rows(reader, "SHOW TABLES") == []
-    assert ("v_plain", 1, None, False, None, None, None) in rows(reader, "SHOW VIEWS")
+    assert ("v_plain", 1, None, False, *[None] * 5) in rows(reader, "SHOW VIEWS")
     assert rows(reader, "SHOW SAVED QUERIES") == [("v_saved", 1, ["n"], None)]
     assert [row[0] for row in rows(reader, "DESCRIBE v_plain")] == ["code", "n"]
 

@@ -128,6 +128,8 @@ _PHRASES: Final = {
 }
 _WRITES: Final = ROW_VERBS | {"CREATE TABLE", "DROP TABLE", "ALTER TABLE", "TRUNCATE TABLE"}
 _CHANGES: Final = "CREATE", "ALTER", "DROP", "REFRESH", "TRUNCATE", *ROW_VERBS
+_ALONE: Final = "ALERT", "SINK", "SNAPSHOT"
+"""Statements about these can't be part of a transaction."""
 _LISTS: Final = ("tables", "collections", "views", "queries", "erasures", "sinks", "snapshots")
 """Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
 _MODE_WORDS: Final = (
@@ -184,10 +186,6 @@ def _inner_query(sql: str) -> Query:
     if verb_of(sql) in CHANGING_VERBS:
         raise PgError(State.NOT_SUPPORTED, "COPY and DECLARE take only statements that read")
     return _query(sql)
-
-
-_ALONE: Final = "ALERT", "SINK", "SNAPSHOT"
-"""Statements about these can't be part of a transaction."""
 
 
 def _change(verb: str, reader: TokenReader) -> Query:

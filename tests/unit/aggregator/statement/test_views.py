@@ -122,7 +122,9 @@ def test_the_columns_of_a_view_are_described(cluster: Cluster) -> None:
         ("id", "BIGINT"),
         ("name", "VARCHAR"),
     ]
-    assert cluster.rows("SHOW VIEWS") == [("v", 2, ["pe"], False, None, None, "SELECT * FROM pe")]
+    assert cluster.rows("SHOW VIEWS") == [
+        ("v", 2, ["pe"], False, None, None, "SELECT * FROM pe", None, None)
+    ]
 
 
 @pytest.mark.slow
