@@ -34,7 +34,7 @@ _EVENTS: Final = (
 def main(groups: int = 200_000) -> None:
     """Prints one line for each target."""
     with tempfile.TemporaryDirectory() as scratch, broker(Path(scratch, "kafka")) as bootstrap:
-        admin = AdminClient({"bootstrap.servers": bootstrap})
+        admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
         compacted = NewTopic("bench-keyed", 3, 1, config={"cleanup.policy": "compact"})
         for created in admin.create_topics([compacted, NewTopic("bench-log", 1, 1)]).values():
             created.result(RESPONSE_S_MAX)
