@@ -70,5 +70,5 @@ class AlertRunner:
         for name in generations.keys() - self._workers.keys():
             new = self._new_sink if name in sinks else partial(Notifier, self._services)
             worker = new(name, generations[name])
-            running = keep_running(worker.kind, worker.run_forever, of=name)
+            running = keep_running("alert", worker.run_forever, of=name)
             self._workers[name] = worker, asyncio.create_task(running)

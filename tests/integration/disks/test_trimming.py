@@ -24,21 +24,26 @@ from alder_common.backup.create import Backup
 from alder_common.backup.store import BackupStore
 from alder_server.restoring import Request, restore
 from controller.changes import PutCollection
+from controller.collections.retention_clock import RetentionClock
 from controller.store import CatalogStore
 
 SECOND_US = 1_000_000
 RETAIN_S, BATCH, KEYS = 80, 20, 600
+ROWS = BATCH - 1
 Scenario = Callable[[Server], Awaitable[None]]
 
 
 @dataclass
 class Stream:
-    """Batches of numbered events, ten seconds of log time apart. Each number is its offset."""
+    """Batches of numbered events, ten seconds of log time apart. Each number is its offset.
+
+    A clock record ends each batch. It has no time in ``times_s``.
+    """
 
     root: Path
     clock: Clock
     checkpoints: str = ""
-    times_s: list[int] = field(default_factory=list)
+    times_s: list[int | None] = field(default_factory=list)
 
     def life(self, scenario: Scenario) -> None:
         settings = replace(
@@ -72,14 +77,25 @@ class Stream:
             at_s, first = self.clock.now_us // SECOND_US + ahead_s, len(self.times_s)
             documents = [
                 json.dumps({"n": n, "k": n % KEYS, "v": version, "at": at_s, "s": text(n)})
-                for n in range(first, first + BATCH)
+                for n in range(first, first + ROWS)
             ]
             await patiently(lambda sent=documents: append(server.parts.log, message(*sent)))
-            self.times_s += [at_s] * BATCH
+            controller = server.parts.controller
+            await controller.retention_clock.tick(
+                controller.snapshot, controller.snapshot.collections["t"]
+            )
+            self.times_s += [*[at_s] * ROWS, None]
+
+    async def add_lasting(self, server: Server) -> None:
+        """Replaces the visible rows with some that a server with the real time keeps too."""
+        await self.add(server, RETAIN_S // 10, ahead_s=2 * 86_400)
+
+    def numbers(self, begin: int = 0) -> list[int]:
+        return [n for n in range(begin, len(self.times_s)) if self.times_s[n]]
 
     def visible(self, at_s: int | None = None) -> list[int]:
         oldest_s = (at_s or self.clock.now_us // SECOND_US) - RETAIN_S
-        return [n for n, time_s in enumerate(self.times_s) if time_s >= oldest_s]
+        return [n for n in self.numbers() if self.times_s[n] > oldest_s]
 
     async def check(self, server: Server, expected: list[int] | None = None) -> None:
         """Waits for a result that includes the last record, and compares it."""
@@ -110,6 +126,7 @@ def stream(tmp_path: Path) -> Iterator[Stream]:
         patch("alder_server.nodes.kafka_log._now_us", clock),
         patch("alder_log.trimming.trimmer.ROUND_S_MAX", TICK_S),
         patch("controller.collections.rebuild_start.HOLD_MS", 1),
+        patch.object(RetentionClock, "run_forever", lambda _: asyncio.Event().wait()),
     ):
         yield Stream(tmp_path, clock)
 
@@ -180,10 +197,10 @@ def test_expired_records_go_and_a_lost_shard_is_built_from_the_rest(stream: Stre
 def test_the_history_stays_readable_by_time(stream: Stream) -> None:
     async def scenario(server: Server) -> None:
         await stream.fill(server)
-        at_s = stream.times_s[-1] - 10
+        at_s = stream.times_s[-2] - 10
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at_s + 1))
         rows, _ = await server.rows(f"SELECT n FROM t AS OF TIMESTAMP '{moment}Z' ORDER BY n")
-        assert [n for (n,) in rows] == stream.visible(at_s)[:-BATCH]
+        assert [n for (n,) in rows] == stream.visible(at_s)[:-ROWS]
 
     stream.life(scenario)
 
@@ -195,7 +212,7 @@ def test_a_row_from_the_future_holds_the_log_and_the_status_warns(stream: Stream
         await stream.add(server, 1, ahead_s=20_000)
         await stream.add(server, 30)
         await until_trimmed(server, 4 * BATCH)
-        assert await held_at(server, "has rows that have not expired") == 4 * BATCH
+        assert await held_at(server, "has rows that have not expired") == 5 * BATCH - 1
         assert not await warnings(server)
         stream.clock.now_us += 7_200 * SECOND_US
         await stream.add(server, 1)
@@ -232,7 +249,7 @@ def test_a_longer_retention_brings_back_what_the_log_still_has(stream: Stream) -
         built = await rebuild(server, catalog_pb2.REBUILD_STEP_BEGIN, retain_us=0)
         await rebuild(server, catalog_pb2.REBUILD_STEP_FINISH, collection_id=built.collection_id)
         await stream.add(server, 20)
-        expected.extend(range(await held_at(server, "no retention"), len(stream.times_s)))
+        expected.extend(stream.numbers(await held_at(server, "no retention")))
         await stream.check(server, expected)
 
     stream.life(scenario)
@@ -325,7 +342,7 @@ def test_a_keyed_log_is_trimmed_only_behind_checkpoints(stream: Stream) -> None:
     async def after_loss(server: Server) -> None:
         # Only the checkpoint knows that the first keys had a higher version.
         await stream.add(server, 1, version=4)
-        await stream.check(server, stream.visible()[:-BATCH])
+        await stream.check(server, stream.visible()[:-ROWS])
 
     stream.life(without_store)
     stream.checkpoints = str(stream.root / "checkpoints")
@@ -352,7 +369,7 @@ def test_a_log_without_retention_is_trimmed_on_request(stream: Stream) -> None:
 
     stream.life(first)
     shutil.rmtree(stream.root / "data" / "leaf-0")
-    stream.life(lambda server: stream.check(server, list(range(len(stream.times_s)))))
+    stream.life(lambda server: stream.check(server, stream.numbers()))
 
 
 def test_a_backup_starts_over_if_the_log_passes_its_shards(stream: Stream) -> None:
@@ -401,6 +418,7 @@ def test_an_operator_trims_and_can_still_verify_rebuild_and_restore(stream: Stre
         await stream.create(server)
         await choose(server, LogTrimming.KEEP)
         await stream.add(server, 30)
+        await stream.add_lasting(server)
         await stream.check(server)
 
     def begin() -> int:
@@ -432,6 +450,7 @@ def test_an_operator_trims_and_can_still_verify_rebuild_and_restore(stream: Stre
 def test_a_collection_that_is_created_again_resumes_with_the_named_seek(stream: Stream) -> None:
     """The catalog is lost without a backup, and the log no longer begins at offset 0."""
     stream.life(stream.fill)
+    stream.life(stream.add_lasting)
     with terminal(stream.root) as shell:
         shell.run("rm -r data/leaf-* data/catalog.sqlite* && touch data/catalog.sqlite")
         shell.run("alder serve --data data &")
