@@ -2,6 +2,7 @@
 
 import json
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,6 +22,7 @@ from tampering import (
 from waiting import eventually
 
 from alder.catalog.model import CollectionSettings
+from alder.catalog.retention import clock_interval_us
 from alder.client import Connection
 from alder_server.verify.coverage import Wanted
 from alder_server.verify.model import EXIT_DIFFERS, Kind
@@ -91,7 +93,7 @@ def test_serving_replicas_match_the_log_during_ingest(tmp_path: Path) -> None:
         deployment.start()
         with deployment.connect() as connection:
             filled(connection, files_in(tmp_path / "files"))
-            kept = CollectionSettings(retain_us=3_600_000_000)
+            kept, created_s = CollectionSettings(retain_us=3_600_000_000), time.monotonic()
             connection.create_collection(
                 "short", shards=2, key_path="k", time_path="t", settings=kept
             )
@@ -105,7 +107,9 @@ def test_serving_replicas_match_the_log_during_ingest(tmp_path: Path) -> None:
             some = verified(deployment.target, "keyed", Wanted(shards=(1, 3)))
         check_equal(plain, ROWS + FILE_ROWS, quarantined=4)
         check_equal(by_key, ROWS, quarantined=1)
-        check_equal(short, short.coverage.offsets, quarantined=0)
+        # Clock records are no rows, and no cut has ever shown the old ones.
+        ticks = 1 + int((time.monotonic() - created_s) * 1e6 / clock_interval_us(kept.retain_us))
+        check_equal(short, short.coverage.offsets - len(old) - ticks, quarantined=0)
         check_equal(part, 1)
         check_equal(some, 1)
         assert sum(shard.deaths for shard in by_key.shards) > ROWS / 2
