@@ -309,7 +309,7 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
         raise AlderError(
             Reason.OUT_OF_RANGE,
             f"the answer as of offset {asked} of {source}/{partition} "
-            f"can't be had any more: history reaches back to offset {first}{limit}; ask for a "
+            f"is no longer available: history reaches back to offset {first}{limit}; ask for a "
             "later one",
             None,
             **{BEFORE_HISTORY_KEY: "true"},

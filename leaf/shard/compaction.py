@@ -26,7 +26,7 @@ from leaf.segment.merge_job import MergePlan, merge_stored, merged_entries
 from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
-from leaf.shard.expiry import ExpiryTracker, Removal, rows_dropped
+from leaf.shard.expiry import ExpiryTracker
 from leaf.shard.merge_choice import MergeState, next_merge, splits
 from leaf.shard.merge_failures import MergeFailures
 from leaf.shard.merge_policy import MergePolicy
@@ -70,7 +70,7 @@ class Compaction:
         self._settings = settings
         self._clock = clock
         self._since_load_s = since_load_s
-        self._expiry = ExpiryTracker()
+        self._expiry = ExpiryTracker(replica.view)
         self._merge: MergePlan | None = None
         self._rows_born = replica.view.counters.rows_born
         self._last_row_s = clock()
@@ -108,7 +108,7 @@ class Compaction:
         replaced, view = self._replica.tombstones_replaced, self._replica.view
         if not self._is_purge_due():
             return
-        removal, change = Removal(view), None
+        removal, change = self._expiry.removal(view), None
         gone, has_moved = self._expiry.scan(view, removal)
         if has_moved and len(view.tombstones):
             ends = removal.oldest.visible.ends
@@ -191,7 +191,7 @@ class Compaction:
         inputs = tuple(entry.segment for entry in chosen)
         if not inputs or not {one.number for one in view.segments}.issuperset(inputs):
             return None
-        dropped = rows_dropped(view, inputs)
+        dropped = self._expiry.rows_dropped(view, inputs)
         plan = MergePlan(0, inputs, collection.cluster_by_paths, dropped, collection.indexes)
         plain = self._failures.recent(self._clock()).needs_plain(inputs[0])
         plan = self._with_history(replace(plan, plain=plain), chosen, view)

@@ -9,6 +9,9 @@ stored.
 While a view keeps totals, an expired row must also be folded at all these cuts. The tombstones
 after that fold stay too, with their rows (:mod:`leaf.snapshot.repeats`).
 
+A row that arrives already expired stays for one interval of the clock. The retention may just have
+been made longer, or a view may have begun to keep totals, and the leaf may not know that yet.
+
 The cuts of named snapshots count as well, however old they are. Only an erasure removes their rows.
 
 Everything here only reads a shard snapshot.
@@ -23,6 +26,7 @@ from pyroaring import FrozenBitMap
 
 from alder.catalog.pins import Pin
 from alder.catalog.positions import PositionVector, cut
+from alder.catalog.retention import clock_interval_us
 from alder_common.records.clock_records import CLOCK_PARTITION
 from alder_common.records.folds import Fold
 from leaf.rows.expired_rows import OldRows, expired_earlier, oldest_needed_us
@@ -71,14 +75,16 @@ class KeptCut(NamedTuple):
 class Removal:
     """Decides what a shard can remove. Methods may raise AlderError(CORRUPT)."""
 
-    def __init__(self, view: ShardView) -> None:
+    def __init__(self, view: ShardView, arrived: PositionVector) -> None:
+        """Only the rows before ``arrived`` are removed because of their age."""
         self._view, floor = view, view.log_time.floor()
         ends = cut_ends(view.streams, PositionVector())
         ends[: len(floor)] = floor
         oldest_us = oldest_needed_us(view.log_time, ends) if floor.any() else None
         clock_us = view.log_time.time_us(ends) if floor.any() else 0
         fold = _fold_at_floor(view) if view.folds.kept else None
-        self.oldest: Final = _kept_cut(view, ends, oldest_us, clock_us, fold)
+        old = None if oldest_us is None else OldRows(oldest_us, cut_ends(view.streams, arrived))
+        self.oldest: Final = _kept_cut(view, ends, old, clock_us, fold)
         """The oldest cut of the history."""
         self._pinned = [
             (pin, cut_ends(view.streams, pin.at), _cut_of_pin(view, pin)) for pin in view.pins
@@ -124,9 +130,9 @@ class Removal:
 
 
 def _kept_cut(
-    view: ShardView, ends: RowIds, oldest_us: int | None, clock_us: int, fold: Fold | None
+    view: ShardView, ends: RowIds, too_old: OldRows | None, clock_us: int, fold: Fold | None
 ) -> KeptCut:
-    expired = [] if oldest_us is None else [OldRows(oldest_us, ends | PLACE_MAX)]
+    expired = [] if too_old is None else [too_old]
     expired += expired_earlier(view.log_time, view.streams, clock_us)
     if fold is not None:
         folded = view.folds.never_counted(view.log_time, view.streams)
@@ -143,7 +149,9 @@ def _kept_cut(
 def _cut_of_pin(view: ShardView, pin: Pin) -> KeptCut:
     has_totals = view.folds.kept is not None and view.folds.kept.since_us <= pin.created_us
     fold = view.folds.last_before(pin.at[CLOCK_PARTITION]) if has_totals else None
-    return _kept_cut(view, cut_ends(view.streams, pin.at), oldest_of(pin), pin.clock_us, fold)
+    ends, oldest_us = cut_ends(view.streams, pin.at), oldest_of(pin)
+    old = None if oldest_us is None else OldRows(oldest_us, ends | PLACE_MAX)
+    return _kept_cut(view, ends, old, pin.clock_us, fold)
 
 
 def _fold_at_floor(view: ShardView) -> Fold:
@@ -188,7 +196,10 @@ class ExpiryTracker:
     moves.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, view: ShardView) -> None:
+        self._arrived = self._arriving = view.positions
+        """The shard's positions at two clock records, of which the later has this time:"""
+        self._clock_us = _newest_clock_us(view)
         self._limits: tuple[int, ...] = ()
         self._scopes: frozenset[int] = frozenset()
         self.droppable: Mapping[int, int] = {}
@@ -200,8 +211,15 @@ class ExpiryTracker:
         That is the case if the start of the retained history has moved since the last scan, or if
         segments were added.
         """
-        is_same = _limits_of(view) == self._limits and view.segments.scope_set <= self._scopes
+        now_us = _newest_clock_us(view)
+        if now_us >= self._clock_us + clock_interval_us(view.log_time.retain_us):
+            self._arrived, self._arriving, self._clock_us = self._arriving, view.positions, now_us
+        is_same = self._limits_of(view) == self._limits and view.segments.scope_set <= self._scopes
         return not is_same and bool(view.log_time.floor().any())
+
+    def removal(self, view: ShardView) -> Removal:
+        """What can be removed from a snapshot. Without a clock, no row has to wait."""
+        return Removal(view, self._arrived if self._clock_us else view.positions)
 
     def scan(self, view: ShardView, removal: Removal) -> tuple[set[int], bool]:
         """Counts the removable rows. Raises AlderError(CORRUPT).
@@ -209,7 +227,7 @@ class ExpiryTracker:
         Returns the numbers of the segments that can be dropped whole, and whether the start of the
         retained history has moved.
         """
-        limits = _limits_of(view)
+        limits = self._limits_of(view)
         has_moved = limits != self._limits
         known = {} if has_moved else self.droppable
         is_new = [one.number not in known for one in view.segments]
@@ -223,18 +241,22 @@ class ExpiryTracker:
         self._limits, self._scopes = limits, view.segments.scope_set
         return {s.number for s in view.segments if droppable[s.number] == s.rows}, has_moved
 
+    def rows_dropped(self, view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
+        """For each of the given segments, the numbers of the rows that can be removed.
 
-def _limits_of(view: ShardView) -> tuple[int, ...]:
-    return *view.log_time.floor().tolist(), *(pin.created_us for pin in view.pins)
+        Returns an empty tuple if the shard keeps all its rows. Raises AlderError(CORRUPT).
+        """
+        if not (view.log_time.floor().any() or len(view.erasures.hidden)):
+            return ()
+        removal, by_number = self.removal(view), {one.number: one for one in view.segments}
+        removal.look_at(np.isin(list(by_number), segments))
+        return tuple(np.asarray(removal.rows_of(by_number[one]), np.int64) for one in segments)
+
+    def _limits_of(self, view: ShardView) -> tuple[int, ...]:
+        pins = (pin.created_us for pin in view.pins)
+        return self._clock_us, *view.log_time.floor().tolist(), *pins
 
 
-def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
-    """For each of the given segments, the numbers of the rows that can be removed.
-
-    Returns an empty tuple if the shard keeps all its rows. Raises AlderError(CORRUPT).
-    """
-    if not (view.log_time.floor().any() or len(view.erasures.hidden)):
-        return ()
-    removal, by_number = Removal(view), {segment.number: segment for segment in view.segments}
-    removal.look_at(np.isin(list(by_number), segments))
-    return tuple(np.asarray(removal.rows_of(by_number[one]), np.int64) for one in segments)
+def _newest_clock_us(view: ShardView) -> int:
+    marks = view.log_time.marks
+    return marks.times_us[-1] if marks else view.log_time.state.created_us

@@ -39,7 +39,7 @@ def commands(context: click.Context) -> Iterator[click.Context]:
 
 
 def options_of(context: click.Context) -> list[Option]:
-    parameters = (one for one in context.command.params if one.name != "server")
+    parameters = (one for one in context.command.params if "--server" not in one.opts)
     records = filter(None, (one.get_help_record(context) for one in parameters))
     return [
         (re.sub("INTEGER( RANGE)?", "N", name), " ".join(text.split()))

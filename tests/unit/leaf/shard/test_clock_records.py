@@ -242,6 +242,34 @@ def test_a_quiet_shard_removes_its_rows_and_its_old_marks(tmp_path):
     replica.shard.close()
 
 
+@pytest.mark.parametrize("is_lengthened", [False, True])
+def test_rows_that_arrive_expired_stay_until_the_shard_can_know_of_a_change(
+    tmp_path, is_lengthened
+):
+    log = new_log(16 * MINUTE)
+    replica = TickingReplica(tmp_path, log, random.Random(0))
+
+    def pass_minutes(count):
+        for _ in range(count):
+            log.now_us += MINUTE
+            log.tick()
+            replica.catch_up()
+            replica.remove_all_that_can_go()
+
+    pass_minutes(5)
+    if is_lengthened:
+        log.alter(DAY, 0)
+    for _ in range(20):
+        log.add(1, START_US - 60 * MINUTE)
+    replica.catch_up()
+    replica.remove_all_that_can_go()
+    assert replica.shard.view.rows_stored == 20
+    replica.shard.change_settings(log.kept)
+    pass_minutes(2)
+    assert replica.shard.view.rows_stored == len(replica.ask(log.end)) == 20 * is_lengthened
+    replica.shard.close()
+
+
 def test_the_history_includes_the_cuts_before_a_row_that_ends_a_pause(tmp_path):
     log = new_log(80 * MINUTE)
     replica = TickingReplica(tmp_path, log, random.Random(0))
