@@ -22,6 +22,7 @@ from aggregator.commands.writes.key_change import finish_key_change
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
 from alder.catalog import paths
+from alder.catalog.model import Collection
 from alder.common_errors import invalid, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
@@ -32,6 +33,21 @@ _FORM: Final = (
     "ALTER TABLE [IF EXISTS] NAME ADD [COLUMN] [IF NOT EXISTS] NAME TYPE, "
     "ALTER [COLUMN] NAME TYPE TYPE, ..."
 )
+
+
+async def table_to_alter(
+    server: Server, name: str, if_exists: bool, for_views: str
+) -> Collection | None:
+    """Finds the table of ALTER TABLE. ``for_views`` is the statement to use for a view."""
+    try:
+        return await server.queries.collection(name)
+    except AlderError as error:
+        snapshot = server.follower.snapshot
+        if resolved(name, snapshot) in snapshot.definitions:
+            raise invalid(f"{name} is not a table; use {for_views}") from None
+        if error.reason is Reason.UNKNOWN_COLLECTION and if_exists:
+            return None
+        raise
 
 
 class Change(NamedTuple):
@@ -60,15 +76,9 @@ class AddColumns:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the table's name; none if IF EXISTS finds no table."""
-        try:
-            collection = await server.queries.collection(self.name)
-        except AlderError as error:
-            snapshot = server.follower.snapshot
-            if resolved(self.name, snapshot) in snapshot.definitions:
-                raise invalid(f"{self.name} is not a table; use CREATE OR REPLACE") from None
-            if error.reason is Reason.UNKNOWN_COLLECTION and self.if_exists:
-                return Answer.of_rows(self.result, [])
-            raise
+        collection = await table_to_alter(server, self.name, self.if_exists, "CREATE OR REPLACE")
+        if collection is None:
+            return Answer.of_rows(self.result, [])
         settings, schema, warnings = collection.settings, Schema(), []
         if settings.converts_records:
             warnings.append(

@@ -8,16 +8,15 @@ from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
 from aggregator.commands.totals import newest_cut
+from aggregator.commands.writes.add_columns import table_to_alter
 from aggregator.commands.writes.appending import Stored, written
 from aggregator.commands.writes.create import OPTIONS, read_index
 from aggregator.execution.log_snapshot import LogSnapshot
 from aggregator.execution.model import Run
-from aggregator.statement.privileges import resolved
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.periods import parse_period
 from alder.catalog.positions import PositionVector
 from alder.common_errors import invalid, unsupported
-from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1.catalog_pb2 import AlterCollectionRequest
 from alder_common.sql.token_reader import TokenReader
@@ -43,15 +42,9 @@ class SetOptions:
 
         Afterwards, no query on this server sees a row that is older than a new retention.
         """
-        try:
-            collection = await server.queries.collection(self.name)
-        except AlderError as error:
-            snapshot = server.follower.snapshot
-            if resolved(self.name, snapshot) in snapshot.definitions:
-                raise invalid(f"{self.name} is not a table; use ALTER VIEW") from None
-            if error.reason is Reason.UNKNOWN_COLLECTION and self.if_exists:
-                return Answer.of_rows(self.result, [])
-            raise
+        collection = await table_to_alter(server, self.name, self.if_exists, "ALTER VIEW")
+        if collection is None:
+            return Answer.of_rows(self.result, [])
         name = collection.name
         request = AlterCollectionRequest(collection=name)
         request.MergeFrom(self.request)
