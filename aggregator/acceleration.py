@@ -19,6 +19,7 @@ from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
 from aggregator.statement.table_name import TableName
 from alder.auth.model import UNRESTRICTED, Grant, Right
+from alder.catalog import sql_types
 from alder.catalog.definitions import Definition
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection, Snapshot
@@ -68,7 +69,9 @@ class Accelerator:
     async def check(self, view: Definition, left_s: float) -> None:
         """Raises AlderError(UNSUPPORTED) if the view has no partial aggregates to store."""
         prepared = await self._prepared(view, left_s)
-        if not any(_fragments(prepared).values()):
+        # Fields without values have no partials yet, but the view is planned again and again.
+        types = {sql_type for read in prepared.plan.reads for _, sql_type in read.columns}
+        if not (any(_fragments(prepared).values()) or sql_types.NULL in types):
             raise unsupported(
                 f"the view {view.name} can't be accelerated: acceleration stores partial "
                 "aggregates over a single collection, but the leaves compute none for this view; "
