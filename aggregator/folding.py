@@ -143,8 +143,8 @@ class Folder:
         rows = (await server.queries.answer(run)).result
         totals.check_storable(groups, rows.schema)
         names = [*groups.columns, TIME_FIELD]
-        if rows.num_rows:
-            types = (columns.plain_type(columns.sql_type(field)) for field in rows.schema)
+        types = [columns.plain_type(columns.sql_type(field)) for field in rows.schema]
+        if rows.num_rows or all(types):  # Conditions reach the leaves only with equal types.
             await self._declare(run, collection, dict(zip(names, types, strict=True)))
         rows = await converted(run, server, rows, names, [columns.Target()] * len(names))
         records = Records.of_rows(collection, documents.with_nan_as_text(rows))

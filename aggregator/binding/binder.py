@@ -5,7 +5,7 @@ columns of subqueries have generated names that occur once, so later steps can m
 without looking at scopes. Only the columns of the result keep the user's names.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
@@ -28,9 +28,10 @@ from aggregator.statement.open_pivots import NO_COLUMNS
 from aggregator.statement.scope import UNFIT_VIEW, Bindings
 from aggregator.values import time_zones
 from aggregator.values.context import Context
+from aggregator.values.types import OTHER, Type
 from alder.common_errors import unsupported
 from alder.errors import AlderError
-from alder_common.syntax.nodes import Cte, Query, RecursiveUnion, Select, SetOperation
+from alder_common.syntax.nodes import Cte, Expression, Query, RecursiveUnion, Select, SetOperation
 
 _QUERY_NODES: Final = 150
 """Binding a query counts as this many nodes against the limit on a statement's size."""
@@ -47,6 +48,8 @@ class Bound:
     """The positions of the columns that are TIMESTAMP in UTC, but stand for a TIMESTAMPTZ."""
     zone: str = ""
     """The time zone of the statement; "" for UTC."""
+    type_of: Callable[[Expression], Type] = lambda _: OTHER
+    """Asks DuckDB for an expression's type. Call it only on the thread that has bound it."""
 
 
 def bind(
@@ -74,7 +77,7 @@ def bind(
     in_utc = [at for at, one in enumerate(bound.columns) if isinstance(one.value.node, Instant)]
     node = gap_filling.with_gaps_filled(bound.node, outputs) if outputs.gap_fills else bound.node
     names = [column.name for column in bound.columns]
-    return Bound(node, bindings, names, tuple(in_utc), evaluator.zone)
+    return Bound(node, bindings, names, tuple(in_utc), evaluator.zone, outputs.context.engine_type)
 
 
 class Binder:

@@ -40,6 +40,7 @@ from alder_common.sql.text_times import key_of
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     BaseTable,
+    Collate,
     ColumnRef,
     Constant,
     DerivedTable,
@@ -64,25 +65,30 @@ Columns = Mapping[str, Expression]
 def inline_subqueries(bound: Bound, below_groups: bool = True) -> Bound:
     """The statement with merged subqueries.
 
-    If ``below_groups`` is true, conditions may move into subqueries that aggregate.
+    If ``below_groups`` is true, conditions may move into any subquery that aggregates, and
+    otherwise only into those that aggregate a UNION.
     """
     bindings = bound.bindings
     if any(list_members.is_list(entry) for one in bindings.references for entry in one.columns):
         node = list_conditions.without_subqueries(bound.node, bindings)
         flat = FlatRows(node, bindings)
-        node = _Inliner(bindings, below_groups, flat.flatten_select).inline_tree(node)
+        node = _Inliner(bound, below_groups, flat.flatten_select).inline_tree(node)
         flat.finish(node)
         return replace(bound, node=list_conditions.with_implied(node, bindings))
     if not tree.contains(bound.node, DerivedTable):
         return bound
-    return replace(bound, node=_Inliner(bound.bindings, below_groups).inline_tree(bound.node))
+    return replace(bound, node=_Inliner(bound, below_groups).inline_tree(bound.node))
 
 
 @dataclass(frozen=True, slots=True)
 class _Inliner:
-    bindings: Bindings
+    bound: Bound
     below_groups: bool
     flattened: Callable[[Select], Select] = lambda select: select
+
+    @property
+    def bindings(self) -> Bindings:
+        return self.bound.bindings
 
     def inline_tree(self, root: Query) -> Query:
         """Nothing can move into the root, so it needs no barrier."""
@@ -226,8 +232,15 @@ class _Inliner:
         """The SQL types of a column in the inputs of a set operation; unique if not known."""
         selects = (barriers.look_inside(part) for part in operation.inputs)
         items = [item for one in selects if isinstance(one, Select) for item in one.items]
-        found = (self.bindings.field_at(item) for item in items if item.alias == name)
-        return {object() if one is None else one[1].sql_type for one in found}
+        return {self._type_of(item) or object() for item in items if item.alias == name}
+
+    def _type_of(self, item: Expression) -> str:
+        if field := self.bindings.field_at(item):
+            return field[1].sql_type
+        # A collation is not part of a type, yet one input's applies to all.
+        if tree.contains(self.bound.node, Collate):
+            return ""
+        return self.bound.type_of(tree.named(item, "")).sql
 
     def _filterable(self, query: Select) -> Columns:
         """The columns of a SELECT on which a condition can be tested before its aggregates."""
@@ -240,7 +253,7 @@ class _Inliner:
                 tree.calls(one, Catalog.of_engine().aggregates | AGGREGATE_MACROS) for one in items
             )
             plain = [] if is_aggregate else plain
-        elif not self.below_groups:
+        elif not (self.below_groups or _is_set_operation(query.source)):
             return {}
         else:
             if query.has_grouping_sets or not groups:
@@ -268,6 +281,10 @@ def _subqueries(table: TableRef) -> list[DerivedTable]:
         return [*_subqueries(table.left), *_subqueries(table.right)]
     is_plain = not (table.sample or table.column_aliases)
     return [table] if isinstance(table, DerivedTable) and is_plain else []
+
+
+def _is_set_operation(table: TableRef) -> bool:
+    return isinstance(table, DerivedTable) and isinstance(table.query, SetOperation)
 
 
 def _cannot_copy(node: Node) -> bool:

@@ -14,7 +14,7 @@ from typing import Final
 
 from aggregator.statement import memberships
 from aggregator.statement.aliases import expand_aliases
-from aggregator.statement.scope import Bindings, Reference
+from aggregator.statement.scope import CLOCK_COLUMNS, Bindings, Reference
 from aggregator.statement.security import is_volatile
 from aggregator.values.coercions import can_repeat
 from alder_common.syntax import tree
@@ -151,10 +151,11 @@ def only_alias(condition: Expression, aliases: set[str]) -> str | None:
         return None
     heads = [part.head for part in parts if isinstance(part, Lambda)]
     parameters = {names[0].lower() for head in heads for names in tree.column_names(head)}
+    of_no_table = parameters | CLOCK_COLUMNS
     tables = {
         part.names[0] if len(part.names) == 2 else ""
         for part in parts
-        if isinstance(part, ColumnRef) and not (parameters and part.names[0].lower() in parameters)
+        if isinstance(part, ColumnRef) and part.names[0].lower() not in of_no_table
     }
     return tables.pop() if len(tables) == 1 and tables <= aliases else None
 

@@ -230,6 +230,28 @@ def test_a_replacement_must_be_computable_from_the_stored_groups(usage):
     usage.check(coarser)
 
 
+def test_a_lookup_reads_the_rollup_and_only_its_own_stored_groups(usage):
+    usage.create().keep(
+        "SELECT date_trunc('month', _time) AS month, customer, sum(units) FROM {} GROUP BY ALL"
+    )
+    usage.append([usage.event(9), usage.event(9, customer="bob")])
+    assert [row[3] for row in usage.sql("SHOW VIEWS") if row[0] == usage.view] == [True]
+    for terms in (["customer = 'bob'"], ["month < current_date", "customer > 'ann'"]):
+        sql = f"SELECT * FROM {usage.view} WHERE {' AND '.join(terms)}"
+
+        def is_filtered(sql=sql, terms=terms):
+            pushed = [line for (line,) in usage.sql(f"EXPLAIN {sql}") if "pushed down" in line]
+            return [sum(term.split()[0] in line for term in terms) for line in pushed] == [
+                0,
+                len(terms),
+            ]
+
+        usage.pass_days(3)
+        eventually(is_filtered, "conditions on the stored groups")
+        assert [row[1:] for row in usage.sql(sql)] == [("bob", 1)]
+        usage.fold_all()
+
+
 def test_groups_expire_by_the_retention_of_the_view(usage):
     usage.create().keep(DAILY, retain=" WITH (retain = '2 years')")
     usage.append([usage.event(days) for days in (1, 400, 800)] * 40)

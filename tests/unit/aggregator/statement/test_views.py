@@ -290,6 +290,31 @@ def test_a_view_plans_as_the_statement_written_out(
     assert told(over_view) == told(written_out)
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "condition", "is_pushed"),
+    [
+        ("upper(kind)", "name", "k = 'B'", True),
+        ("n % 5", "id", "k IN (1, 2)", True),
+        ("n % 5", "id", "k < year(current_date) - 2000", True),
+        ("n % 5", "id / 2", "k::VARCHAR = '1.0'", False),
+        ("n::VARCHAR", "id", "k < '2'", False),
+        ("kind COLLATE NOCASE", "name", "k = 'NAME1'", False),
+    ],
+)
+def test_a_condition_on_a_key_reaches_the_inputs_of_a_union_that_have_one_type(
+    cluster: Cluster, first: str, second: str, condition: str, is_pushed: bool
+) -> None:
+    cluster.rows(
+        f"CREATE VIEW v AS SELECT k, sum(c) AS c FROM (SELECT {first} AS k, count(*) AS c FROM ev "
+        f"GROUP BY 1 UNION ALL SELECT {second}, id FROM pe) GROUP BY k"
+    )
+    sql = f"SELECT * FROM v WHERE {condition} ORDER BY ALL"
+    rows = cluster.ask(sql)[0].to_pylist()
+    assert rows == cluster.ask(sql, "e")[0].to_pylist() != []
+    lines = [str(row[0]) for row in cluster.rows(f"EXPLAIN {sql}") if "pushed down" in str(row[0])]
+    assert ["no condition" not in line for line in lines] == [is_pushed] * 2
+
+
 @pytest.mark.slow
 def test_inlining_a_view_keeps_the_meaning_of_ambiguous_names(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW v AS SELECT n, n % 5 AS kind, kind AS v FROM ev")
@@ -372,6 +397,9 @@ VIEWS = st.sampled_from(
         "SELECT n, sum(x) OVER (PARTITION BY kind ORDER BY n) AS x, who.id AS id, kind FROM ev",
         "SELECT n, x, id, kind FROM ((SELECT n, x, who.id AS id, kind FROM ev WHERE kind = 'a') "
         "UNION ALL (SELECT id, id / 2, id, name FROM pe)) t",
+        "SELECT n, sum(x) AS x, id, kind FROM (SELECT n % 20 AS n, sum(x) AS x, who.id AS id, kind "
+        "FROM ev GROUP BY ALL UNION ALL SELECT id * 4, id / 2, id / 2, lower(name) FROM pe) t "
+        "GROUP BY ALL",
     ]
 )
 TOPS = st.sampled_from(
