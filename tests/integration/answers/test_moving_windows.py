@@ -131,7 +131,7 @@ class Events:
         cursor = self.run(sql)
         found, scanned = cursor.fetchall(), cursor.trailer.collections[0]
         self.run("SET memoise_partials = false")
-        expected = self.run(sql).fetchall()
+        expected = self.run(sql, as_of=cursor.positions).fetchall()  # Rows expire meanwhile.
         self.run("SET memoise_partials = true")
         assert same_rows(found, expected, ordered=False), (sql, found, expected)
         return scanned

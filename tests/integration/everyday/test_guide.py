@@ -55,7 +55,7 @@ def test_the_tutorial(server, tmp_path, monkeypatch, capsys):
 
 def test_the_sql_of_the_lambda_migration_guide(server):
     steps = STEP.findall((GUIDE / "from-lambda.md").read_text())
-    view, compare, read, correct = (code for language, code, _ in steps if language == "sql")
+    view, compare, read, correct, keep = (code for language, code, _ in steps if language == "sql")
     day = date(2026, 1, 30)
     visits = [
         {"event_id": number, "happened_at": f"{day}T10:00:00", "page": page}
@@ -73,4 +73,7 @@ def test_the_sql_of_the_lambda_migration_guide(server):
         ]
         assert last_answer(connection, read).to_pylist() == [{"day": day, "n": 1}]
         last_answer(connection, correct)
+        assert connection.execute("EXECUTE visits_of('/pricing')").fetchall() == [(day, 2)]
+        last_answer(connection, keep.partition("CREATE SINK")[0])  # That needs a broker.
+        assert connection.execute("SELECT count(*) FROM visits").fetchall() == [(0,)]
         assert connection.execute("EXECUTE visits_of('/pricing')").fetchall() == [(day, 2)]

@@ -89,6 +89,7 @@ def change_with_sql(connection, model, now):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize(("seed", "is_keyed"), [(1, True), (2, False)])
 def test_a_year_of_totals_equals_the_model(tmp_path, seed, is_keyed):
     settings = {"seal_rows": 100, "seal_age_s": 0.3, "merge_rest_s": 0.2, "archive_tombstones": 16}

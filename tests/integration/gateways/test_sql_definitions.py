@@ -177,5 +177,5 @@ def test_statements_on_the_postgres_port(server, ask, database):
 def test_an_erasure_without_time_to_search_the_log_says_so(ask, monkeypatch):
     monkeypatch.setattr("aggregator.commands.erasure.repeated_members.TIME_SHARE", 0)
     ask("CREATE OR REPLACE TABLE t AS SELECT 1 AS n")
-    [(*_, [line])] = ask("ERASE FROM t WHERE n = 1")
+    [(*_, [line], _)] = ask("ERASE FROM t WHERE n = 1")
     assert line.startswith("not checked: earlier values")

@@ -922,7 +922,7 @@ def test_erasing_needs_delete_operate_and_query(server, ask):
             with server.connect(token=token) as user:
                 assert len(user.execute("SHOW ERASURES").fetchall()) == (lacking != "operate")
                 if lacking == "nothing":
-                    assert user.execute("ERASE FROM t WHERE n = 1").fetchone()[::5] == (1, lacking)
+                    assert user.execute("ERASE FROM t WHERE n = 1").fetchone()[:6:5] == (1, lacking)
                     continue
                 with pytest.raises(alder.Error, match=f"privilege {lacking}"):
                     user.execute("ERASE FROM t WHERE n = 1")
@@ -988,7 +988,7 @@ def test_erase_finds_quarantined_records_by_their_text(server, ask, condition, c
     ]
     with server.connect() as connection:
         connection.append("t", broken)
-    [(rows, *_, remaining)] = ask(f"ERASE FROM t WHERE {condition}")
+    [(rows, *_, remaining, _)] = ask(f"ERASE FROM t WHERE {condition}")
     assert (rows, remaining) == (count, [f"not checked: {5 - count} other records in quarantine"])
 
 

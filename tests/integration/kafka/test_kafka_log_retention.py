@@ -143,7 +143,7 @@ def test_erased_rows_stay_away_although_kafka_keeps_them(nodes, kafka, tmp_path)
         token = connection.append("t", documents, 1)
         eventually(lambda: count(connection, "t", token) == 4, "the topic's rows")
         receipt = connection.execute(f"ERASE FROM t WHERE who = '{SECRET}'").fetchone()
-        assert receipt[-1] == ["the Kafka topic of the log of t", f"Kafka topic {kafka.url(topic)}"]
+        assert receipt[-2] == ["the Kafka topic of the log of t", f"Kafka topic {kafka.url(topic)}"]
         assert files_with(tmp_path) == []
         alder(nodes, "verify", "t")
         alder(nodes, "rebuild", "t")

@@ -180,7 +180,7 @@ def test_seek_to_earliest_skips_what_retention_removed(
 def test_a_record_without_a_time_inherits_the_previous_one_wherever_reading_begins(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
-    topic, time_ms = kafka.new_topic(), 1_700_000_000_000
+    topic, time_ms = kafka.new_topic(), time.time_ns() // 1_000_000 - 600_000
     times_ms = [time_ms - 1, time_ms, *[-1] * 1_200]
     kafka.produce(topic, [stamped(n, at) for n, at in enumerate(times_ms)])
     kept = CollectionSettings(retain_us=3_600_000_000)
