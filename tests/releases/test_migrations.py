@@ -9,6 +9,7 @@ import subprocess
 import sys
 from contextlib import closing
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -194,8 +195,11 @@ def test_a_release_with_a_trimmed_log_is_migrated_and_moves_to_a_store(sample, t
 
 
 def test_no_rebuild_undoes_a_deletion_or_takes_rows_away(tmp_path):
+    # It ends after the event times, and before the times at which they were appended.
+    retain_us = (datetime.now(UTC) - datetime(2026, 2, 1, tzinfo=UTC)).days * 86_400_000_000
+
     def with_risks(entry):
-        settings = replace(entry.settings, retain_us=86_400_000_000 * (entry.name == "times"))
+        settings = replace(entry.settings, retain_us=retain_us * (entry.name == "times"))
         return replace(entry, settings=settings, has_deletions=entry.name == "objects")
 
     unpack_keys("a2c45ab", tmp_path)
