@@ -21,7 +21,8 @@ class HeldSeals:
 
     def __init__(self, leaf):
         self.shard = leaf._shards.get((1, 0))
-        self.gates = []
+        self.gates = {}
+        """By the first block of a seal: threads plan seals, so they arrive here in any order."""
         self.first_blocks = []
         self.built = 0
         self.is_held = True
@@ -29,7 +30,7 @@ class HeldSeals:
 
     async def seal(self, tail, *arguments):
         self.first_blocks.append(tail[0].first_block)
-        self.gates.append(gate := asyncio.get_running_loop().create_future())
+        gate = self.gates[tail[0].first_block] = asyncio.get_running_loop().create_future()
         if self.is_held:
             await asyncio.wait_for(gate, WAIT_S_MAX)
         sealed = await self._seal(tail, *arguments)
@@ -38,7 +39,7 @@ class HeldSeals:
 
     def release(self):
         self.is_held = False
-        for gate in self.gates:
+        for gate in self.gates.values():
             if not gate.done():
                 gate.set_result(None)
 
@@ -89,13 +90,13 @@ def _one_chunk_for_each_push(monkeypatch):
 def test_later_segments_wait_for_the_oldest_and_each_is_built_once(tmp_path, workers):
     async def main():
         async with loaded(tmp_path, workers) as held:
-            for gate in held.gates[1:]:
-                gate.set_result(None)
+            for at in range(1, workers + 1):
+                held.gates[at].set_result(None)
             await eventually(lambda: held.built == workers)
             assert len(held.gates) == workers + 1
             assert not len(held.shard.view.segments)
             await held.finish()
-            assert held.first_blocks == list(range(PUSHES))
+            assert sorted(held.first_blocks) == list(range(PUSHES))
 
     asyncio.run(main())
 
