@@ -209,7 +209,14 @@ class Leaf:
             shards, self._copier, history, threads, settings.sync_interval_s, changed
         )
         self._maintenance = Maintenance(
-            shards, self._workers, threads, settings, self._disk_free_bytes, changed, suspect
+            shards,
+            self._follower,
+            self._workers,
+            threads,
+            settings,
+            self._disk_free_bytes,
+            changed,
+            suspect,
         )
         self._purger = Purger(
             shards, self._maintenance, self._copy_threads, settings, changed, suspect

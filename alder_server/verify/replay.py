@@ -289,6 +289,8 @@ class _Leaves:
 class _UnchangingCatalog:
     """A catalog that never changes."""
 
+    is_cut_off = False
+
     def __init__(self, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
 

@@ -20,7 +20,7 @@ from alder.errors import AlderError, Reason
 from alder_common.processes.memory_allocator import give_back_memory
 from alder_common.tasks.supervisor import report_failure
 from alder_common.telemetry.latency import LATENCIES, Timed
-from leaf.node.open_shards import IDLE_SHARDS_PER_ROUND, ShardKey, Shards
+from leaf.node.open_shards import IDLE_SHARDS_PER_ROUND, Follower, ShardKey, Shards
 from leaf.node.worker_processes import WorkerProcesses, on_build_failure
 from leaf.segment.builder import SealedSegment
 from leaf.settings import LeafSettings
@@ -48,6 +48,7 @@ class Maintenance:
     def __init__(
         self,
         shards: Shards,
+        follower: Follower,
         workers: WorkerProcesses,
         threads: Executor,
         settings: LeafSettings,
@@ -62,6 +63,7 @@ class Maintenance:
         returns the time in seconds.
         """
         self._shards = shards
+        self._follower = follower
         self._workers = workers
         self._threads = threads
         self._merge_thread = ThreadPoolExecutor(1, "leaf-merge")
@@ -277,6 +279,8 @@ class Maintenance:
     def _merge_if_due(self, key: ShardKey, shard: Shard) -> None:
         if self._merge is not None or self._disk_problem:
             return
+        if self._follower.is_cut_off:
+            shard.compaction.note_catalog_lost()
         if shard.compaction.due and self._clock() >= self._merge_from_s.get(key, 0.0):
             self._merge = asyncio.create_task(self._merge_segments(key), name=f"leaf-merge-{key}")
             self._merge.add_done_callback(self._merge_ended)

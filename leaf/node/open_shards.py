@@ -60,6 +60,11 @@ class Follower(Protocol):
         """The newest catalog snapshot that this process has."""
         ...
 
+    @property
+    def is_cut_off(self) -> bool:
+        """True while the controller can't be reached."""
+        ...
+
     async def changed(self) -> None:
         """Waits for the next catalog snapshot."""
         ...

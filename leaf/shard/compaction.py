@@ -305,6 +305,10 @@ class Compaction:
         now_s = self._clock()
         self._failures = self._failures.recent(now_s).with_failure(plan.inputs, now_s)
 
+    def note_catalog_lost(self) -> None:
+        """Keeps expired rows for now, because the settings of the collection may have changed."""
+        self._expiry.note_catalog_lost()
+
     def note_load_ended(self) -> None:
         """Lets the shard count as idle at once, until it receives rows again."""
         self._rows_born, self._last_row_s = self._replica.view.counters.rows_born, -inf

@@ -10,7 +10,8 @@ While a view keeps totals, an expired row must also be folded at all these cuts.
 after that fold stay too, with their rows (:mod:`leaf.snapshot.repeats`).
 
 A row that arrives already expired stays for one interval of the clock. The retention may just have
-been made longer, or a view may have begun to keep totals, and the leaf may not know that yet.
+been made longer, or a view may have begun to keep totals, and the leaf may not know that yet. For
+the same reason, no row is removed for its age while the leaf can't reach the catalog.
 
 The cuts of named snapshots count as well, however old they are. Only an erasure removes their rows.
 
@@ -216,6 +217,12 @@ class ExpiryTracker:
             self._arrived, self._arriving, self._clock_us = self._arriving, view.positions, now_us
         is_same = self._limits_of(view) == self._limits and view.segments.scope_set <= self._scopes
         return not is_same and bool(view.log_time.floor().any())
+
+    def note_catalog_lost(self) -> None:
+        """Lets all rows count as if they had just arrived."""
+        if self._arriving.offsets:
+            self._arrived = self._arriving = PositionVector()
+            self._limits = ()
 
     def removal(self, view: ShardView) -> Removal:
         """What can be removed from a snapshot. Without a clock, no row has to wait."""

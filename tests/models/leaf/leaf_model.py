@@ -35,6 +35,7 @@ class StillCatalog:
 
     snapshot: Snapshot
     event: asyncio.Event = field(default_factory=asyncio.Event)
+    is_cut_off: bool = False
 
     async def changed(self) -> None:
         await self.event.wait()

@@ -218,6 +218,8 @@ class FakeDirectory:
 class FakeCatalog:
     """A fake that serves as both the catalog and its follower."""
 
+    is_cut_off = False
+
     def __init__(self, collection: Collection, tailers: list[str]) -> None:
         role = catalog_pb2.NODE_ROLE_TAILER
         nodes = {name: Node(name, role, "") for name in tailers}

@@ -4,12 +4,14 @@ Replicas ingest a generated log at their own pace, and learn of each change of t
 own time. Whatever they have removed, a cut that they accept must give the model's rows.
 """
 
+import asyncio
 import random
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 import pytest
-from leaf_model import rows_bytes
+from leaf_model import NODE, StillCatalog, collection_of, rows_bytes, snapshot_of
 from lifecycle_model import MINUTE, Model, Replica, Row, content
 from shard_model import merge_now, seal_now
 
@@ -21,6 +23,8 @@ from alder.conversion.arrow_ipc import from_bytes
 from alder_common.records.clock_records import NOTHING_EXPIRED, ClockRecord
 from alder_common.records.row_deletions import DELETION
 from leaf.rows.push_acceptance import PushHeader
+from leaf.service import Leaf
+from leaf.settings import LeafSettings
 
 START_US = 1_800_000_000_000_000
 SECOND = 1_000_000
@@ -268,6 +272,47 @@ def test_rows_that_arrive_expired_stay_until_the_shard_can_know_of_a_change(
     pass_minutes(2)
     assert replica.shard.view.rows_stored == len(replica.ask(log.end)) == 20 * is_lengthened
     replica.shard.close()
+
+
+@pytest.mark.parametrize("is_lengthened", [False, True])
+def test_a_leaf_that_is_cut_off_from_the_catalog_keeps_expired_rows(
+    tmp_path, monkeypatch, is_lengthened
+):
+    log = new_log(16 * MINUTE)
+    catalog = StillCatalog(snapshot_of(collection_of(settings=log.kept)))
+    settings = LeafSettings(sync_interval_s=3_600)
+
+    async def pass_minutes(leaf, replica, count):
+        for _ in range(count):
+            log.now_us += MINUTE
+            log.tick()
+            replica.catch_up()
+            seal_now(replica.shard)
+            leaf._maintenance.start_due_work((1, 0))
+            await (leaf._maintenance._merge or asyncio.sleep(0))
+
+    async def main():
+        leaf = Leaf(NODE, tmp_path, catalog, settings, ThreadPoolExecutor(1))
+        await leaf.start()
+        try:
+            monkeypatch.setattr(TickingReplica, "opened", lambda _: leaf.shards.get((1, 0)))
+            replica = TickingReplica(tmp_path, log, random.Random(0))
+            await pass_minutes(leaf, replica, 5)
+            catalog.is_cut_off = True
+            if is_lengthened:
+                log.alter(DAY, 0)
+            for _ in range(20):
+                log.add(1, START_US - 60 * MINUTE)
+            await pass_minutes(leaf, replica, 10)
+            assert replica.shard.view.rows_stored == 20
+            catalog.is_cut_off = False
+            replica.shard.change_settings(log.kept)
+            await pass_minutes(leaf, replica, 3)
+            assert replica.shard.view.rows_stored == len(replica.ask(log.end)) == 20 * is_lengthened
+        finally:
+            await leaf.close()
+
+    asyncio.run(main())
 
 
 def test_the_history_includes_the_cuts_before_a_row_that_ends_a_pause(tmp_path):
