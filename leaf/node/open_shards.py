@@ -105,6 +105,8 @@ class Shards:
         self._unbuilt: set[ShardKey] = set()
         self._drops: dict[ShardKey, asyncio.Task[None]] = {}
         self._deleted: set[ShardKey] = set()
+        self._leaving: set[Path] = set()
+        """The replicas of dropped collections that are still in use."""
         self._changing = asyncio.Lock()
         self._served_in: dict[ShardKey, int] = {}
         """The newest generation in which each shard may have served; new shards are absent."""
@@ -257,17 +259,18 @@ class Shards:
             self._unbuilt = set(filter(now.joins, self._unbuilt))
             self._drop_undeleted()
             for key in list(self._open):
-                if key not in now.fed or stores.origins.contradict(
-                    earlier.snapshot.origins, key[0]
-                ):
-                    self._served_in.pop(key, None)
-                    await self._close(self._open.pop(key))
-                    look = True
+                is_foreign = stores.origins.contradict(earlier.snapshot.origins, key[0])
+                if key in now.fed and not is_foreign:
+                    continue
+                self._served_in.pop(key, None)
+                entry, look = self._open.pop(key), True
+                if entry.users and snapshot.collection_of_id(key[0]) is None:
+                    self._leaving.add(entry.shard.path)
+                    self._drops[key] = asyncio.create_task(self._leave(entry))
+                else:
+                    await self._close(entry)
             if look:
-                try:
-                    await self._on_thread(partial(stores.remove_unplaced, now))
-                except OSError as error:
-                    logger.warning("can't scan for dropped replicas now: %s", error)
+                await self._remove_unplaced()
             await self._add_missing()
             await self._change_settings(earlier)
             self.revision = snapshot.revision
@@ -414,6 +417,26 @@ class Shards:
             logger.warning("%s can't be removed now: %s", path, error)
         finally:
             del self._drops[key]
+
+    async def _leave(self, entry: _OpenShard) -> None:
+        """Like :meth:`_drop`, for a replica whose collection was dropped."""
+        try:
+            await self._close(entry)
+            async with self._changing:
+                self._leaving.remove(entry.shard.path)
+                await self._remove_unplaced()
+        finally:
+            del self._drops[entry.key]
+
+    async def _remove_unplaced(self) -> None:
+        # A closed leaf has an empty placement, in which every collection would seem dropped.
+        if not self.placement.snapshot.revision:
+            return
+        remove = partial(self._stores.remove_unplaced, self.placement, set(self._leaving))
+        try:
+            await self._on_thread(remove)
+        except OSError as error:
+            logger.warning("can't scan for dropped replicas now: %s", error)
 
     async def _close(self, entry: _OpenShard, rests: bool = False) -> None:
         """Closes a shard once it is unused. Unwritten rows are later read from the log again."""

@@ -205,15 +205,15 @@ class ReplicaStores:
         replica_directory.note_origin(path, origin)
         return shard
 
-    def remove_unplaced(self, placement: Placement) -> None:
-        """Deletes the replicas of collections that were dropped.
+    def remove_unplaced(self, placement: Placement, in_use: set[Path]) -> None:
+        """Deletes the replicas of collections that were dropped, except those ``in_use``.
 
         If the collection still exists, its replica is kept, even if the catalog does not list that
         replica. The catalog may have been restored from a copy that was made before the shard moved
         to this leaf.
         """
         named = {**placement.fed, **placement.dropped}
-        expected = {self.path(collection, key[1]) for key, collection in named.items()}
+        expected = in_use | {self.path(collection, key[1]) for key, collection in named.items()}
         living = {one.collection_id for one in placement.snapshot.collections.values()}
         for parent in filter(Path.is_dir, self._directory.iterdir()):
             collection_id = parent.name.partition("-")[0]

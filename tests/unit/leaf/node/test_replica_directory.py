@@ -92,6 +92,35 @@ def test_a_replica_that_its_catalog_dropped_is_deleted(tmp_path: Path) -> None:
     assert replicas(tmp_path) == ["1-c/0"]
 
 
+@pytest.mark.parametrize("stops", [False, True])
+def test_a_dropped_replica_in_use_delays_no_other_change(tmp_path, stops):
+    later = collection_of("e", collection_id=3)
+
+    async def body(leaf, catalog):
+        async def has_later():
+            return leaf.shards.get((3, 0))
+
+        async def is_removed():
+            return replicas(tmp_path) == ["1-c/0", "3-e/0"]
+
+        await fill(leaf, catalog)
+        with leaf.shards.using([(2, 0)]):
+            catalog.publish(catalog_of(FIRST, C, later, revision=2))
+            await until(has_later)
+            assert replicas(tmp_path) == ["1-c/0", "2-d/0", "3-e/0"]
+            if stops:
+                closing = asyncio.create_task(leaf.shards.close())
+                await asyncio.sleep(0)
+        await (closing if stops else until(is_removed))
+
+    async def is_whole(leaf, _):
+        assert await count(leaf, C) == 2
+
+    life(tmp_path, catalog_of(FIRST, C, D), body)
+    life(tmp_path, catalog_of(FIRST, C, later), is_whole)
+    assert replicas(tmp_path) == ["1-c/0", "3-e/0"]
+
+
 @pytest.mark.slow
 def test_a_replica_is_not_mistaken_for_one_of_another_catalog(tmp_path: Path) -> None:
     """Ids and names may be equal while keys or transformations differ."""
