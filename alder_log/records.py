@@ -1,6 +1,8 @@
 """Converts stored blocks into the response to a read request."""
 
 from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -10,6 +12,10 @@ from alder.conversion import arrow_ipc, log_records
 from alder.errors import AlderError
 from alder_log import block as blocks
 from alder_log.block import corrupt
+
+READ_BLOCKS_MAX: Final = 512
+"""Bounds the time of a read. Single appends and clock records each have a block of their own, and
+a read of many thousands would miss its deadline at every attempt."""
 
 
 def read_blocks(
@@ -24,13 +30,13 @@ def read_blocks(
     The result is an Arrow stream. It has the optional column of value types if any block has it.
 
     The total size of the records is at most ``size_bytes_max``, but at least one record is
-    returned. The result ends before a damaged or missing block. Raises AlderError(CORRUPT) if the
-    first block is damaged or missing.
+    returned. The result ends after :data:`READ_BLOCKS_MAX` blocks, or before a damaged or missing
+    block. Raises AlderError(CORRUPT) if the first block is damaged or missing.
     """
     found: list[pa.Table] = []
     next_offset = offset
     room = size_bytes_max
-    for key, value in following:
+    for key, value in islice(following, READ_BLOCKS_MAX):
         try:
             table = _records(topic, partition, key, value, next_offset)
         except AlderError:

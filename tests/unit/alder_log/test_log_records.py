@@ -61,6 +61,27 @@ def test_reads_are_bounded_but_never_empty(tmp_path: Path) -> None:
     use(tmp_path, scenario)
 
 
+def test_a_read_of_many_small_appends_is_bounded(tmp_path, monkeypatch):
+    monkeypatch.setattr("alder_log.records.READ_BLOCKS_MAX", 4)
+
+    async def write(log):
+        await create(log)
+        for number in range(10):
+            await append(log, message(str(number)))
+
+    async def read_from_disk(log):
+        found = [await read(log, offset) for offset in (0, 4, 8)]
+        assert [b"".join(r.value for r in records_of(one)) for one in found] == [
+            b"0123",
+            b"4567",
+            b"89",
+        ]
+        assert {one.end_offset for one in found} == {10}
+
+    use(tmp_path, write)
+    use(tmp_path, read_from_disk)
+
+
 def test_a_long_message_reads_as_one(tmp_path: Path) -> None:
     values = [f"{index:04}" * (1_000 if index == 90 else 25) for index in range(200)]
 
