@@ -477,8 +477,9 @@ def test_time_travel_and_a_new_retention_read_the_log_in_the_store(tmp_path):
         assert connection.execute(earlier).fetchall() == [(ROWS,)]
         assert connection.deployment.alder("rebuild", "t", "--retain", "365 days").returncode == 0
         assert numbers(connection) == list(range(ROWS))
-        connection.append("t", documents(0, 1))
-        eventually(lambda: connection.status().lags[0].begin_offset == ROWS + 11, "the upload")
+        # The retention has added a clock record.
+        end = connection.append("t", documents(0, 1)).positions["t"]["log", 0]
+        eventually(lambda: connection.status().lags[0].begin_offset >= end, "the upload")
 
 
 def test_a_backup_elsewhere_has_the_log_from_the_store(tmp_path):
